@@ -137,8 +137,7 @@ async fn count(
         let prefix = Dataset::INFO.namespace_prefix(namespace);
         // A stale read could show a change as already pending although its scan has started since.
         let consistency = Consistency::Linearizable;
-        let request =
-            ListRequest { prefix: prefix.clone(), after, limit: Some(PAGE), consistency, ..ListRequest::default() };
+        let request = ListRequest { prefix: prefix.clone(), after, consistency, ..ListRequest::page(PAGE) };
         let page = objects.store.list(request).await.map_err(|source| ObjectError::Store { key: prefix, source })?;
         for item in &page.items {
             let dataset = objects.decode::<Dataset>(item)?;

@@ -177,6 +177,8 @@ async fn a_listing_is_paginated_at_one_revision(store: &dyn Store) {
     let page = ListRequest { prefix: "page/".into(), limit: Some(3), ..ListRequest::default() };
     let uncounted = store.list(page.clone()).await.unwrap();
     assert_eq!((uncounted.more, uncounted.remaining), (true, None));
+    let small = store.list(ListRequest { max_bytes: Some(1), ..page.clone() }).await.unwrap();
+    assert_eq!((&small.items[..], small.more), (&uncounted.items[..1], true));
     let page = ListRequest { counts_remaining: true, ..page };
     let first = store.list(page.clone()).await.unwrap();
     let names = |items: &[KeyValue]| items.iter().map(|item| item.key.clone()).collect::<Vec<_>>();

@@ -6,19 +6,18 @@
 use std::sync::Arc;
 
 use fluvial_base::store::{Event, KeyValue, Revision, prefix_end};
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension as _, Row, ToSql, params};
 
 use crate::database::{signed, unsigned};
 use crate::schema::read_state;
-use crate::store::{ListRequest, Listing, REMAINING_CAP, StoreError};
+use crate::store::{ListRequest, Listing, PAGE_BYTES, REMAINING_CAP, StoreError};
 
 /// History rows read at once for a watcher that fell behind. More than the 512 writes that one revision can have, so
 /// that a page always holds a whole revision.
 const HISTORY_PAGE: usize = 1024;
 /// Up to this many changes are undone by scanning the history by revision; above it, history is looked up by key.
 const FEW_CHANGES: u64 = 10_000;
-/// The columns of a change.
-const EVENT: &str = "revision, key, deleted, previous, previous_create, previous_mod";
 
 /// Converts a database error to a store error.
 pub fn failed(error: rusqlite::Error) -> StoreError {
@@ -76,10 +75,9 @@ pub fn list(db: &mut Connection, request: &ListRequest) -> Result<Listing, Store
     let upper = prefix_end(prefix);
     let from = if after.is_some() { ">" } else { ">=" };
     let to = if upper.is_some() { "key < ?2" } else { "?2 IS NULL" };
-    let mut rows = read_rows(&txn, &rows_sql(since, from, to), lower, upper.as_deref(), at, limit.saturating_add(1))
-        .map_err(failed)?;
-    let more = rows.len() > limit;
-    rows.truncate(limit);
+    let max_bytes = request.max_bytes.unwrap_or(usize::MAX);
+    let (rows, more) =
+        read_rows(&txn, &rows_sql(since, from, to), lower, upper.as_deref(), at, limit, max_bytes).map_err(failed)?;
     let remaining = match rows.last() {
         _ if !counts_remaining => None,
         Some(last) if more => Some(count(&txn, since, to, &last.key, upper.as_deref(), at).map_err(failed)?),
@@ -126,6 +124,7 @@ fn rows_sql(since: Since, from: &str, to: &str) -> String {
     )
 }
 
+/// Returns a page, and whether more rows follow it.
 fn read_rows(
     db: &Connection,
     sql: &str,
@@ -133,9 +132,22 @@ fn read_rows(
     upper: Option<&[u8]>,
     at: u64,
     limit: usize,
-) -> rusqlite::Result<Vec<KeyValue>> {
-    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-    db.prepare_cached(sql)?.query_map(params![lower.as_bytes(), upper, signed(at), limit], kv)?.collect()
+    max_bytes: usize,
+) -> rusqlite::Result<(Vec<KeyValue>, bool)> {
+    let with_next = i64::try_from(limit.saturating_add(1)).unwrap_or(i64::MAX);
+    let mut statement = db.prepare_cached(sql)?;
+    let mut rows = statement.query(params![lower.as_bytes(), upper, signed(at), with_next])?;
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    while let Some(row) = rows.next()? {
+        if items.len() >= limit || bytes >= max_bytes {
+            return Ok((items, true));
+        }
+        let item = kv(row)?;
+        bytes += item.key.len() + item.value.len();
+        items.push(item);
+    }
+    Ok((items, false))
 }
 
 fn count(db: &Connection, since: Since, to: &str, last: &str, upper: Option<&[u8]>, at: u64) -> rusqlite::Result<u64> {
@@ -172,27 +184,41 @@ pub fn events(db: &mut Connection, prefix: &str, after: Revision) -> Result<(Vec
     if after.0 < state.compacted {
         return Err(StoreError::Compacted { oldest: Revision(state.compacted) });
     }
-    if let Some(events) = events_if_few(&txn, prefix, after).map_err(failed)? {
-        return Ok((events.into_iter().map(Arc::new).collect(), Revision(state.revision)));
-    }
-    let sql = format!("SELECT {EVENT} FROM fv_history WHERE revision > ?1 ORDER BY revision, key LIMIT ?2");
-    let page = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
-    let mut events = read_events(&txn, &sql, params![signed(after.0), page]).map_err(failed)?;
-    let upto = match events.last() {
-        // The page is full and its last revision may be incomplete, so leave that for the next page.
-        Some(last) if events.len() >= HISTORY_PAGE => {
-            let cut = last.revision;
-            events.retain(|event| event.revision < cut);
-            Revision(cut.0 - 1)
+    let mut upto = Revision(state.revision);
+    let changes = match changes_if_few(&txn, prefix, after).map_err(failed)? {
+        Some(changes) => changes,
+        None => {
+            let sql = "SELECT revision, key FROM fv_history WHERE revision > ?1 ORDER BY revision, key LIMIT ?2";
+            let page = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
+            let changes = read_changes(&txn, sql, params![signed(after.0), page]).map_err(failed)?;
+            // The last revision of a full page may be incomplete, so leave that for the next page.
+            if let Some((last, _)) = changes.get(HISTORY_PAGE - 1) {
+                upto = Revision(last.0 - 1);
+            }
+            changes
         }
-        _ => Revision(state.revision),
     };
-    events.retain(|event| event.key.starts_with(prefix));
-    Ok((events.into_iter().map(Arc::new).collect(), upto))
+    let mut events: Vec<Arc<Event>> = Vec::new();
+    let mut bytes = 0;
+    for (revision, key) in changes.into_iter().filter(|(revision, key)| *revision <= upto && key.starts_with(prefix)) {
+        if bytes >= PAGE_BYTES && events.last().is_some_and(|last| last.revision != revision) {
+            return Ok((events, Revision(revision.0 - 1)));
+        }
+        let event = read_event(&txn, revision, key).map_err(failed)?;
+        bytes += event_bytes(&event);
+        events.push(Arc::new(event));
+    }
+    Ok((events, upto))
 }
 
-/// All events under `prefix` after `after`, if the history has few of these keys.
-fn events_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<Event>>> {
+/// About how much memory an event takes.
+pub fn event_bytes(event: &Event) -> usize {
+    let value = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+    128 + event.key.len() + value(&event.value) + value(&event.previous)
+}
+
+/// All changes under `prefix` after `after`, if the history has few of these keys.
+fn changes_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Result<Option<Vec<(Revision, String)>>> {
     let Some(end) = prefix_end(prefix) else { return Ok(None) };
     let max = i64::try_from(HISTORY_PAGE).unwrap_or(i64::MAX);
     let found: i64 = db
@@ -201,55 +227,42 @@ fn events_if_few(db: &Connection, prefix: &str, after: Revision) -> rusqlite::Re
     if found >= max {
         return Ok(None);
     }
-    let sql = format!(
-        "SELECT {EVENT} FROM fv_history INDEXED BY fv_history_key
-         WHERE key >= ?1 AND key < ?2 AND revision > ?3 ORDER BY revision, key"
-    );
-    read_events(db, &sql, params![prefix.as_bytes(), end, signed(after.0)]).map(Some)
+    let sql = "SELECT revision, key FROM fv_history INDEXED BY fv_history_key
+               WHERE key >= ?1 AND key < ?2 AND revision > ?3 ORDER BY revision, key";
+    read_changes(db, sql, params![prefix.as_bytes(), end, signed(after.0)]).map(Some)
 }
 
-fn read_events(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::Result<Vec<Event>> {
-    let mut history = db.prepare_cached(sql)?;
-    let mut later = db.prepare_cached(
-        "SELECT previous, previous_create FROM fv_history WHERE key = ?1 AND revision > ?2 ORDER BY revision LIMIT 1",
+/// The revisions and keys of changes, without their values.
+fn read_changes(db: &Connection, sql: &str, bounds: &[&dyn ToSql]) -> rusqlite::Result<Vec<(Revision, String)>> {
+    db.prepare_cached(sql)?
+        .query_map(bounds, |row| Ok((Revision(unsigned(row.get(0)?)), text(row.get(1)?)?)))?
+        .collect()
+}
+
+fn read_event(db: &Connection, revision: Revision, key: String) -> rusqlite::Result<Event> {
+    let change = (key.as_bytes(), signed(revision.0));
+    let mut history = db.prepare_cached(
+        "SELECT key, previous, previous_create, previous_mod, deleted FROM fv_history WHERE key = ?1 AND revision = ?2",
     )?;
-    let mut current = db.prepare_cached("SELECT value, create_revision FROM fv_objects WHERE key = ?1")?;
-    let mut rows = history.query(bounds)?;
-    let mut events = Vec::new();
-    while let Some(row) = rows.next()? {
-        let revision: i64 = row.get(0)?;
-        let raw: Vec<u8> = row.get(1)?;
-        let deleted: bool = row.get(2)?;
-        let key = text(raw.clone())?;
-        let previous_value: Option<Vec<u8>> = row.get(3)?;
-        let previous = match previous_value {
-            None => None,
-            Some(value) => Some(KeyValue {
-                key: key.clone(),
-                value,
-                create_revision: Revision(unsigned(row.get(4)?)),
-                mod_revision: Revision(unsigned(row.get(5)?)),
-            }),
-        };
-        let value = if deleted {
-            None
-        } else {
-            // The written value is the next change's previous value, or else the current value.
-            let pair = |row: &Row<'_>| -> rusqlite::Result<(Vec<u8>, i64)> { Ok((row.get(0)?, row.get(1)?)) };
-            let written = match later.query_row(params![raw, revision], pair).optional()? {
-                Some(written) => written,
-                None => current.query_row(params![raw], pair)?,
-            };
-            Some(KeyValue {
-                key: key.clone(),
-                value: written.0,
-                create_revision: Revision(unsigned(written.1)),
-                mod_revision: Revision(unsigned(revision)),
-            })
-        };
-        events.push(Event { revision: Revision(unsigned(revision)), key, value, previous });
+    let (previous, is_deleted) = history.query_row(change, |row| {
+        let existed = row.get_ref(1)? != ValueRef::Null;
+        Ok((existed.then(|| kv(row)).transpose()?, row.get::<_, bool>(4)?))
+    })?;
+    if is_deleted {
+        return Ok(Event { revision, key, value: None, previous });
     }
-    Ok(events)
+    // The written value is the next change's previous value, or else the current value.
+    let mut later = db.prepare_cached(
+        "SELECT key, previous, previous_create, ?2 FROM fv_history WHERE key = ?1 AND revision > ?2
+         ORDER BY revision LIMIT 1",
+    )?;
+    let value = match later.query_row(change, kv).optional()? {
+        Some(written) => written,
+        None => db
+            .prepare_cached("SELECT key, value, create_revision, ?2 FROM fv_objects WHERE key = ?1")?
+            .query_row(change, kv)?,
+    };
+    Ok(Event { revision, key, value: Some(value), previous })
 }
 
 #[cfg(test)]
@@ -289,7 +302,7 @@ mod tests {
         history(&db);
         let at = |since, revision, limit| {
             let sql = rows_sql(since, ">=", "key < ?2");
-            let rows = read_rows(&db, &sql, "a", Some(b"z"), revision, limit).unwrap();
+            let rows = read_rows(&db, &sql, "a", Some(b"z"), revision, limit, usize::MAX).unwrap().0;
             rows.into_iter().map(|kv| String::from_utf8(kv.value).unwrap()).collect::<Vec<_>>().join(" ")
         };
         for (revision, expected) in [

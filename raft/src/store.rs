@@ -24,6 +24,8 @@ pub const COMMON_TXN_OPS: usize = 127;
 /// The maximum size of the keys and values in one transaction: etcd's 1.5 MiB request limit, plus room for a large
 /// Secret.
 pub const MAX_TXN_BYTES: usize = 2 * 1024 * 1024;
+/// The usual [`ListRequest::max_bytes`], and the size at which a watcher's batch of events ends.
+pub const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// How fresh a read must be.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,11 +46,21 @@ pub struct ListRequest {
     pub after: Option<String>,
     /// The maximum number of items.
     pub limit: Option<usize>,
+    /// Ends the page with the item that brings its keys and values to this many bytes.
+    pub max_bytes: Option<usize>,
     /// Lists the state at this revision, or the newest state if `None`.
     pub revision: Option<Revision>,
     pub consistency: Consistency,
     /// Whether to count the keys after the page, which can cost more than the page itself.
     pub counts_remaining: bool,
+}
+
+impl ListRequest {
+    /// A request for at most `limit` items of about [`PAGE_BYTES`] in all.
+    #[must_use]
+    pub fn page(limit: usize) -> Self {
+        Self { limit: Some(limit), max_bytes: Some(PAGE_BYTES), ..Self::default() }
+    }
 }
 
 /// A page of keys in order.

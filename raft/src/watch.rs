@@ -20,7 +20,8 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::blocking::{blocking, known_bug};
 use crate::health::{Failure, Health};
-use crate::store::{StoreError, WatchSource};
+use crate::query::event_bytes;
+use crate::store::{PAGE_BYTES, StoreError, WatchSource};
 use crate::wake::{Subscription, Watchers};
 use crate::{query, schema};
 
@@ -34,6 +35,9 @@ const BATCH: usize = 1024;
 /// The size of the read connection pool. More readers would only compete for CPUs, and opening a connection costs more
 /// than most reads.
 const READERS: usize = 16;
+/// The most results that are being read or wait for their callers. On a busy hub the readers outrun the callers, and
+/// each result can be a whole page.
+const PENDING_READS: usize = 2 * READERS;
 
 /// Simulations have fewer events, so they use a smaller ring to make watchers fall behind.
 fn ring_events() -> usize {
@@ -50,11 +54,6 @@ struct Ring {
     floor: Revision,
     events: VecDeque<Arc<Event>>,
     bytes: usize,
-}
-
-fn event_bytes(event: &Event) -> usize {
-    let value = |kv: &Option<fluvial_base::store::KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
-    128 + event.key.len() + value(&event.value) + value(&event.previous)
 }
 
 impl Ring {
@@ -91,6 +90,7 @@ pub struct Shared {
     publishing: Mutex<()>,
     readers: Mutex<Readers>,
     permits: Arc<Semaphore>,
+    pending: Semaphore,
     generation: AtomicU64,
     pub health: Arc<Health>,
 }
@@ -106,6 +106,7 @@ impl Shared {
             publishing: Mutex::default(),
             readers: Mutex::new(Readers { path: path.to_owned(), generation, idle: Vec::new() }),
             permits: Arc::new(Semaphore::new(READERS)),
+            pending: Semaphore::new(PENDING_READS),
             generation: AtomicU64::new(generation),
             health,
         }
@@ -206,6 +207,7 @@ impl Shared {
         self: &Arc<Self>,
         read: impl FnOnce(&mut Connection) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
+        let _pending = self.pending.acquire().await.map_err(StoreError::storage)?;
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(StoreError::storage)?;
         let shared = Arc::clone(self);
         let work = move || {
@@ -230,15 +232,17 @@ impl Shared {
         }
         let start = ring.events.partition_point(|event| event.revision <= after);
         let mut batch: Vec<Arc<Event>> = Vec::new();
+        let mut bytes = 0;
         for event in ring.events.range(start..).take_while(|event| event.revision <= newest) {
             if let Some(last) = batch.last()
-                && batch.len() >= BATCH
+                && (batch.len() >= BATCH || bytes >= PAGE_BYTES)
                 && last.revision != event.revision
             {
                 let upto = last.revision;
                 return Some((batch, upto));
             }
             if event.key.starts_with(prefix) {
+                bytes += event_bytes(event);
                 batch.push(Arc::clone(event));
             }
         }

@@ -288,9 +288,11 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
         }
         let left_before = left;
         let prefix = kind.info.namespace_prefix(name);
-        let (items, _) = stored::list_all(&objects.store, &prefix, Consistency::Linearizable).await?;
-        for kv in items {
-            let Some(object) = kv.key.strip_prefix(&prefix) else { continue };
+        let mut keys = Vec::new();
+        let keep_keys = |page: Vec<KeyValue>| keys.extend(page.into_iter().map(|kv| kv.key));
+        visit_all(&*objects.store, &prefix, Consistency::Linearizable, keep_keys).await?;
+        for key in keys {
+            let Some(object) = key.strip_prefix(&prefix) else { continue };
             left += 1;
             if budget == 0 {
                 continue;
@@ -299,7 +301,7 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
             match delete_object(objects, now, kind, name, object, &Deletion::default()).await {
                 Ok(crate::delete::DeleteOutcome::Gone(_)) | Err(ApiError::NotFound(_)) => left -= 1,
                 Ok(crate::delete::DeleteOutcome::Marked(_)) => {}
-                Err(error) => skip_failure(Err(error), &kv.key)?,
+                Err(error) => skip_failure(Err(error), &key)?,
             }
         }
         is_cleaning_up |=

@@ -191,8 +191,7 @@ pub fn visit_all<'a>(
     mut visit: impl FnMut(Vec<KeyValue>) + Send + 'a,
 ) -> BoxFuture<'a, Result<Revision, StoreError>> {
     Box::pin(async move {
-        let mut request =
-            ListRequest { prefix: prefix.to_owned(), limit: Some(PAGE), consistency, ..ListRequest::default() };
+        let mut request = ListRequest { prefix: prefix.to_owned(), consistency, ..ListRequest::page(PAGE) };
         loop {
             let page = store.list(request.clone()).await?;
             request.after = page.items.last().map(|kv| kv.key.clone());

@@ -138,13 +138,8 @@ pub async fn count(
     consistency: Consistency,
 ) -> Result<u64, ObjectError> {
     let prefix = info.namespace_prefix(namespace);
-    let mut request = ListRequest {
-        prefix: prefix.clone(),
-        limit: Some(1),
-        consistency,
-        counts_remaining: true,
-        ..ListRequest::default()
-    };
+    let mut request =
+        ListRequest { prefix: prefix.clone(), consistency, counts_remaining: true, ..ListRequest::page(1) };
     let mut listed = 0;
     loop {
         let page = objects.store.list(request.clone()).await;

@@ -93,7 +93,7 @@ pub(crate) async fn deletions(objects: &Objects, namespace: &str, name: &str) ->
 /// Deletes the usage records of datasets that are gone, and clears the list of readers of datasets that no longer
 /// record readers.
 pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
-    let mut request = ListRequest { prefix: PREFIX.to_owned(), limit: Some(PAGE), ..ListRequest::default() };
+    let mut request = ListRequest { prefix: PREFIX.to_owned(), ..ListRequest::page(PAGE) };
     loop {
         let page = objects.store.list(request.clone()).await?;
         request.after = page.items.last().map(|kv| kv.key.clone());

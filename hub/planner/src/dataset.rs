@@ -18,6 +18,7 @@ use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource;
 use fluvial_model::store::KeyValue;
 use fluvial_model::tenancy::lending;
+use fluvial_raft::store::PAGE_BYTES;
 use futures::stream::StreamExt as _;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -53,17 +54,24 @@ pub(super) async fn reconcile(
 ) -> Result<Vec<(DatasetName, Outcome)>, ObjectError> {
     names.sort_unstable();
     let keys: Vec<String> = names.iter().map(DatasetName::key).collect();
-    let mut stored = gather::read(&context.objects, &Dataset::INFO.prefix(), &keys).await?;
-    let plans: Vec<_> =
-        names.iter().zip(&keys).map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key))).collect();
-    let (mut outcomes, mut done, mut failed) =
-        (futures::stream::iter(plans).buffer_unordered(CONCURRENCY), Vec::new(), Vec::new());
-    while let Some((name, outcome)) = outcomes.next().await {
-        match outcome {
-            Ok(outcome) => done.push((name.clone(), outcome)),
-            Err(error) if error.is_permanent() => failed.push((name.clone(), error)),
-            Err(error) => return Err(error),
+    let prefix = Dataset::INFO.prefix();
+    let mut done = Vec::new();
+    let mut failed = Vec::new();
+    let mut start = 0;
+    while start < keys.len() {
+        let (mut stored, count) = gather::read_up_to(&context.objects, &prefix, &keys[start..], PAGE_BYTES).await?;
+        let batch = names.iter().zip(&keys).skip(start).take(count);
+        let plans: Vec<_> =
+            batch.map(|(name, key)| reconcile_one(context, informer, name, stored.remove(key))).collect();
+        let mut outcomes = futures::stream::iter(plans).buffer_unordered(CONCURRENCY);
+        while let Some((name, outcome)) = outcomes.next().await {
+            match outcome {
+                Ok(outcome) => done.push((name.clone(), outcome)),
+                Err(error) if error.is_permanent() => failed.push((name.clone(), error)),
+                Err(error) => return Err(error),
+            }
         }
+        start += count;
     }
     for (name, error) in failed {
         failures.isolate(context, QueueItem::Dataset(name), Err(error)).await?;

@@ -14,12 +14,26 @@ pub(super) async fn read(
     prefix: &str,
     keys: &[String],
 ) -> Result<HashMap<String, KeyValue>, ObjectError> {
+    Ok(read_up_to(objects, prefix, keys, usize::MAX).await?.0)
+}
+
+/// Like [`read`], but stops once it has `max_bytes` of values. Also returns how many of the keys it has looked up.
+pub(super) async fn read_up_to(
+    objects: &Objects,
+    prefix: &str,
+    keys: &[String],
+    max_bytes: usize,
+) -> Result<(HashMap<String, KeyValue>, usize), ObjectError> {
+    let mut bytes = 0;
     let failed = |key: &str, source: StoreError| ObjectError::Store { key: key.to_owned(), source };
     let mut found = HashMap::new();
     let (mut rest, mut are_adjacent) = (keys, true);
-    while let Some((first, others)) = rest.split_first() {
+    while let Some((first, others)) = rest.split_first()
+        && bytes < max_bytes
+    {
         rest = others;
         let kv = objects.store.get(first, Consistency::Stale).await.map_err(|source| failed(first, source))?;
+        bytes += kv.as_ref().map_or(0, |kv| kv.value.len());
         found.extend(kv.map(|kv| (first.clone(), kv)));
         if rest.is_empty() || !are_adjacent {
             continue;
@@ -27,19 +41,19 @@ pub(super) async fn read(
         let request = ListRequest {
             prefix: prefix.to_owned(),
             after: Some(first.clone()),
-            limit: Some(rest.len()),
             consistency: Consistency::Stale,
-            ..ListRequest::default()
+            ..ListRequest::page(rest.len())
         };
         let page = objects.store.list(request).await.map_err(|source| failed(prefix, source))?;
         let read = page.items.len();
         let upto = if page.more { page.items.last().map(|kv| kv.key.clone()) } else { None };
         let before = found.len();
-        found.extend(
-            page.items.into_iter().filter(|kv| rest.binary_search(&kv.key).is_ok()).map(|kv| (kv.key.clone(), kv)),
-        );
+        for kv in page.items.into_iter().filter(|kv| rest.binary_search(&kv.key).is_ok()) {
+            bytes += kv.value.len();
+            found.insert(kv.key.clone(), kv);
+        }
         are_adjacent = (found.len() - before) * 2 >= read;
         rest = upto.map_or(&[], |upto| &rest[rest.partition_point(|key| *key <= upto)..]);
     }
-    Ok(found)
+    Ok((found, keys.len() - rest.len()))
 }

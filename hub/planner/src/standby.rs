@@ -33,7 +33,9 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
             (informer.work_queue, queued_since) = (WorkQueue::default(), Instant::now());
         }
         events.iter().for_each(|event| informer.apply(objects, event));
-        tokio::time::sleep(BATCH_INTERVAL).await;
+        if watch.revision() >= objects.store.revision() {
+            tokio::time::sleep(BATCH_INTERVAL).await;
+        }
     };
     let linearizable = ListRequest { prefix: "/".to_owned(), limit: Some(1), ..ListRequest::default() };
     let latest = objects.store.list(linearizable).await.map_err(watching)?.revision;

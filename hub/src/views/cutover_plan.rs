@@ -50,9 +50,9 @@ pub(super) async fn lost_sources(
     let request = ListRequest {
         prefix: prefix.clone(),
         after: query.after.as_ref().map(|after| format!("{prefix}{after}")),
-        limit: Some(PAGE),
+
         consistency: Consistency::Linearizable,
-        ..ListRequest::default()
+        ..ListRequest::page(PAGE)
     };
     let page = objects.store.list(request).await?;
     let storages: Vec<_> = objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).collect();

@@ -1,7 +1,7 @@
 //! ① Checks that the objects that a new object refers to exist, and that a new migration does not conflict with another
 //! migration of its dataset.
 
-use fluvial_base::store::{Compare, Op};
+use fluvial_base::store::{Compare, KeyValue, Op};
 use fluvial_kinds::field::{Cause, FieldErrors, MissingObject, Path};
 use fluvial_kinds::grants::{Grants, is_exempt};
 use fluvial_kinds::kinds::{
@@ -15,7 +15,7 @@ use fluvial_raft::{Consistency, ListRequest};
 use serde_json::Value;
 
 use super::common::{AdmissionError, Admitted, is};
-use crate::objects::Objects;
+use crate::objects::{Objects, visit_all};
 
 /// Maximum number of names suggested in an error.
 const MAX_NAMES: usize = 10;
@@ -184,9 +184,8 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     // The dataset was read before the migrations are listed. A migration that is created concurrently also writes the
     // dataset (see below), so it is either listed here or makes this transaction conflict.
     let prefix = DataMigrate::INFO.namespace_prefix(&migrate.metadata.namespace);
-    let request = ListRequest { prefix, ..ListRequest::default() };
-    for kv in objects.store.list(request).await?.items {
-        let other = objects.decode::<DataMigrate>(&kv)?.object;
+    let refuse_conflict = |kv: &KeyValue| {
+        let other = objects.decode::<DataMigrate>(kv)?.object;
         let same = other.dataset() == Some((namespace, name)) && other.metadata.name != migrate.metadata.name;
         // Only two migrations that both make a new copy can conflict. Even then, a migration that is scheduled or
         // depends on another operation is queued instead of rejected.
@@ -204,7 +203,16 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
             );
             return Err(AdmissionError::Conflict { message });
         }
-    }
+        Ok(())
+    };
+    let mut outcome = Ok(());
+    visit_all(&*objects.store, &prefix, Consistency::Linearizable, |page| {
+        if outcome.is_ok() {
+            outcome = page.iter().try_for_each(refuse_conflict);
+        }
+    })
+    .await?;
+    outcome?;
     // Rewrite the dataset unchanged. Two migrations that are created for it at the same time then conflict, and the
     // retry of the second sees the first.
     if let Some(dataset) = dataset {

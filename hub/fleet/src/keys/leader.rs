@@ -81,7 +81,7 @@ async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
     let mut after = None;
     loop {
         let prefix = Secret::INFO.prefix();
-        let request = ListRequest { prefix, after, limit: Some(PAGE), ..ListRequest::default() };
+        let request = ListRequest { prefix, after, ..ListRequest::page(PAGE) };
         let page = objects.store.list(ListRequest { consistency: Consistency::Linearizable, ..request }).await?;
         for kv in &page.items {
             match objects.vault.reseal(&kv.key, &kv.value) {

@@ -162,12 +162,7 @@ impl ReadService for ReadCalls {
         let prefix = if of_namespaces { format!("{all}{prefix}") } else { Dataset::INFO.key(&namespace, &prefix) };
         let (mut names, mut after) = (BTreeSet::new(), None);
         for _ in 0..MAX_PAGES {
-            let request = ListRequest {
-                prefix: prefix.clone(),
-                after: after.take(),
-                limit: Some(PAGE),
-                ..ListRequest::default()
-            };
+            let request = ListRequest { prefix: prefix.clone(), after: after.take(), ..ListRequest::page(PAGE) };
             let page = self.objects.store.list(request).await.map_err(unavailable)?;
             for item in &page.items {
                 let Some((namespace, name)) = item.key.strip_prefix(&all).and_then(|rest| rest.split_once('/')) else {

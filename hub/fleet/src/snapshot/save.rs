@@ -94,7 +94,7 @@ impl Saver {
     ) -> Result<mpsc::Receiver<io::Result<Bytes>>, SaveError> {
         let permit = self.permit.clone().try_acquire_owned().map_err(|_| SaveError::Busy)?;
         let epoch = epoch_at(&self.objects, consistency).await?;
-        let first = ListRequest { limit: Some(PAGE), consistency, ..ListRequest::default() };
+        let first = ListRequest { consistency, ..ListRequest::page(PAGE) };
         let first = self.objects.store.list(first).await?;
         let (chunks, taken) = mpsc::channel(CHUNKS);
         let (saver, runtime) = (self.clone(), Handle::current());
@@ -162,7 +162,7 @@ impl Saver {
             if !page.more {
                 break;
             }
-            let request = ListRequest { after, limit: Some(PAGE), revision: Some(revision), ..ListRequest::default() };
+            let request = ListRequest { after, revision: Some(revision), ..ListRequest::page(PAGE) };
             page = runtime
                 .block_on(self.objects.store.list(ListRequest { consistency: Consistency::Stale, ..request }))?;
         }

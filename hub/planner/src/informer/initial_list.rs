@@ -110,8 +110,8 @@ async fn list(
     mut visit: impl FnMut(Vec<KeyValue>),
 ) -> Result<Revision, StoreError> {
     let read = |after| {
-        let (prefix, limit, consistency) = (prefix.to_owned(), Some(PAGE), Consistency::Stale);
-        objects.store.list(ListRequest { prefix, after, limit, consistency, ..ListRequest::default() })
+        let prefix = prefix.to_owned();
+        objects.store.list(ListRequest { prefix, after, consistency: Consistency::Stale, ..ListRequest::page(PAGE) })
     };
     let mut page = read(None).await?;
     loop {
