@@ -122,9 +122,24 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
         }
     }
     if let Some(last) = due {
-        db.prepare_cached("DELETE FROM fv_row_audit WHERE sequence <= ?1")?.execute([signed(last.sequence)])?;
+        delete_up_to(db, last.sequence)?;
     }
     Ok(due)
+}
+
+/// Deletes the records up to `sequence`. The same transaction must append their checkpoint.
+pub fn delete_up_to(db: &Connection, sequence: u64) -> rusqlite::Result<()> {
+    db.prepare_cached("DELETE FROM fv_row_audit WHERE sequence <= ?1")?.execute([signed(sequence)]).map(drop)
+}
+
+/// The checkpoint for deleting the records up to `sequence`. It has the time of the newest record.
+pub fn checkpoint_for(db: &Connection, sequence: u64) -> rusqlite::Result<Entry> {
+    let sql = "SELECT hash, (SELECT time FROM fv_row_audit ORDER BY sequence DESC LIMIT 1)
+               FROM fv_row_audit WHERE sequence = ?1";
+    db.query_row(sql, [signed(sequence)], |row| {
+        let time = row.get::<_, String>(1)?.parse().unwrap_or_default();
+        Ok(Record::checkpoint(&Head { sequence, hash: hash(row, 0)? }, time))
+    })
 }
 
 #[cfg(test)]
@@ -201,6 +216,17 @@ mod tests {
             assert_eq!(verify(&db, Some(whole)), Err(fault), "{forgery}");
             db.execute_batch("ROLLBACK TO before").unwrap();
         }
+    }
+
+    #[test]
+    fn pruning_on_request_keeps_the_chain_verifiable() {
+        let db = catalog();
+        append(&db, 1, (0..10).map(entry).collect()).unwrap();
+        append(&db, 1, vec![checkpoint_for(&db, 7).unwrap()]).unwrap();
+        let unpruned = verify(&db, None).unwrap();
+        delete_up_to(&db, 7).unwrap();
+        assert_eq!(read(&db).len(), 4);
+        assert_eq!(verify(&db, None), Ok(unpruned));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct Config {
     pub snapshot_after: u64,
     /// Log entries retained behind the snapshot, for followers that were briefly offline.
     pub keep_log: u64,
-    /// The minimum number of revisions kept in the history.
+    /// The number of revisions kept in the history, unless they exceed its limit in bytes.
     pub history: u64,
 }
 

@@ -11,6 +11,7 @@ use crate::health::Health;
 use crate::log::LogStore;
 use crate::machine::{self, Catalog, Raft};
 use crate::snapshot::Snapshots;
+use crate::space::Space;
 use crate::store::{Leadership, StoreError};
 use crate::transport::Peers;
 use crate::types::{Applied, Command, StoredMembership};
@@ -31,6 +32,7 @@ pub(crate) struct Inner {
     /// Whether the catalog has again reached the state that it had before this node last stopped.
     pub recovered: watch::Sender<bool>,
     pub history: u64,
+    pub space: Space,
     /// The open files and the data directory lock, until shutdown.
     pub files: Mutex<Option<OpenFiles>>,
 }

@@ -5,13 +5,20 @@
 //! beyond the end of the file. With `unix-excl` the index is on the heap, shared by this process's connections, and
 //! other processes are locked out while any connection is open.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rusqlite::{Connection, OpenFlags};
 
 /// The SQLite VFS. All connections to a file must use the same one.
 pub const DATABASE_VFS: &str = "unix-excl";
+
+/// SQLite's default page size, which all files have.
+pub(crate) const PAGE_BYTES: u64 = 4096;
+
+pub(crate) fn wal_of(path: &Path) -> PathBuf {
+    path.with_extension("db-wal")
+}
 
 /// Opens or creates a database for writing, in WAL mode.
 pub fn open(path: &Path, busy: Duration) -> rusqlite::Result<Connection> {

@@ -10,8 +10,11 @@
 //! - [`seed`]: bootstrapping a cluster from existing data.
 //! - [`marker`]: ownership of the data directory.
 //! - [`commit_counter`], [`shutdown_checksum`]: detecting lost commits and catalog corruption.
+//! - [`checkpoints`]: bounding the catalog's write-ahead log, and reusing the catalog after a kill.
+//! - [`space`]: which new data fits on the disks.
+//! - [`upkeep`], [`retention`], [`sizes`]: bounding the log, the history and the audit log by bytes.
 //! - [`health`]: stopping on disk failure.
-//! - [`database`]: opening SQLite files.
+//! - [`database`]: opening SQLite files; [`vacuum`]: shrinking them.
 //! - [`replica`]: the same catalog for a store with an external log.
 //!
 //! Invariants: a write is acknowledged only after a majority has synced it; all replicas apply the same commands in the
@@ -22,6 +25,7 @@
 
 mod audit_log;
 mod blocking;
+mod checkpoints;
 mod commit_counter;
 pub mod config;
 mod context;
@@ -43,6 +47,7 @@ mod query;
 mod read;
 mod reader;
 pub mod replica;
+mod retention;
 mod schema;
 mod seed;
 mod server;
@@ -51,11 +56,14 @@ mod shutdown_checksum;
 pub mod simulation;
 #[cfg(debug_assertions)]
 pub mod single_node;
+mod sizes;
 mod snapshot;
 mod space;
 pub mod store;
 mod transport;
 mod types;
+mod upkeep;
+mod vacuum;
 mod wake;
 mod watch;
 

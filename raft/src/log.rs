@@ -18,13 +18,14 @@ mod meta;
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use fluvial_proto::v1;
+use futures::Stream;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
 use prost::Message as _;
@@ -37,11 +38,12 @@ use self::job::Job;
 use self::meta::{COMMITTED, EXTENT, Extent, PURGED, VOTE, read_meta, write_meta, write_value};
 use crate::blocking::{known_bug, seen};
 use crate::commit_counter::CommitCounter;
-use crate::database;
 use crate::health::Health;
+use crate::sizes::Sizes;
 use crate::types::{
     Entry, LogId, TypeConfig, Vote, entry_bytes, entry_in, entry_out, log_id_in, log_id_out, vote_in, vote_out,
 };
+use crate::{database, vacuum};
 
 /// The capacity of the writer's job queue. Raft appends at most 4,096 entries per job and waits for each vote, so the
 /// queue holds no more unsynced data than Raft's own channels already allow.
@@ -51,6 +53,8 @@ const JOBS_PER_COMMIT: usize = 256;
 /// How many bytes of the newest entries stay in memory for followers and the state machine. 8 MiB holds about 8,000
 /// objects, several times the lag of a healthy follower.
 const CACHE_BYTES: usize = 8 << 20;
+/// Appends wait for the disk while more than this is in memory.
+const UNSYNCED_BYTES: usize = 2 * CACHE_BYTES;
 /// How long a connection waits for another one's lock before it reports an error.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(5);
 /// Maximum bytes per read for a follower. With one extra 2 MiB entry it still fits the message size limit.
@@ -70,6 +74,9 @@ struct State {
     cache_first: u64,
     /// How far the log has been synced to disk, as an entry index.
     flushed: u64,
+    sizes: Sizes,
+    /// The size to which the file should shrink, once it is known.
+    limit: Option<u64>,
 }
 
 impl State {
@@ -78,6 +85,7 @@ impl State {
             self.cache_first = entry.log_id.index;
         }
         self.cache_bytes += entry_bytes(&entry);
+        self.sizes.push(entry.log_id.index, entry_bytes(&entry) as u64);
         self.last = Some(entry.log_id);
         self.cache.push_back(entry);
     }
@@ -158,7 +166,8 @@ fn decode(index: u64, checksum: u32, record: Vec<u8>) -> Result<Entry, LogError>
 /// Opens the database for writing and creates its tables if needed.
 fn prepare(path: &Path) -> Result<Connection, LogError> {
     let failed = |source| opening(path, source);
-    let db = database::open(path, BUSY).map_err(failed)?;
+    vacuum::convert(path);
+    let db = vacuum::open(path, BUSY).map_err(failed)?;
     let found: i64 = db.pragma_query_value(None, "user_version", |row| row.get(0)).map_err(failed)?;
     if found > FORMAT {
         return Err(LogError::Newer { path: path.to_owned(), found });
@@ -172,7 +181,8 @@ fn prepare(path: &Path) -> Result<Connection, LogError> {
 
 fn set_up(db: &Connection) -> rusqlite::Result<()> {
     db.pragma_update(None, "synchronous", "FULL")?;
-    db.pragma_update(None, "wal_autocheckpoint", 2000)?;
+    db.pragma_update(None, "wal_autocheckpoint", 1000)?;
+    db.pragma_update(None, "journal_size_limit", 4 << 20)?;
     db.execute_batch(
         "CREATE TABLE IF NOT EXISTS entries (idx INTEGER PRIMARY KEY, checksum INTEGER NOT NULL, record BLOB NOT NULL);
          CREATE TABLE IF NOT EXISTS meta (name TEXT PRIMARY KEY, value BLOB NOT NULL, checksum INTEGER NOT NULL) WITHOUT ROWID;",
@@ -199,7 +209,7 @@ impl LogStore {
         let db = prepare(path)?;
         let report: String = db.query_row("PRAGMA quick_check(1)", [], |row| row.get(0)).map_err(read_error)?;
         if report != "ok" {
-            return Err(LogError::DamagedFile { report });
+            return Err(LogError::DamagedFile { report: report.replace('\n', " ") });
         }
         let state = Self::load(&db)?;
         let counter_path = path.with_extension("mark");
@@ -311,6 +321,23 @@ impl LogStore {
         lock(&self.inner.state).purged.map_or(0, |purged| purged.index + 1)
     }
 
+    /// Whether the entry `id` is in the log, or is the last one that was purged.
+    pub fn reaches(&self, id: LogId) -> bool {
+        let purged = lock(&self.inner.state).purged;
+        let has_entry = |entries: Vec<Entry>| entries.first().is_some_and(|entry| entry.log_id == id);
+        purged == Some(id) || self.read(id.index, id.index + 1, 0).is_ok_and(has_entry)
+    }
+
+    /// Answers a question about the sizes of the entries.
+    pub fn sizes<T>(&self, ask: impl FnOnce(&Sizes) -> T) -> T {
+        ask(&lock(&self.inner.state).sizes)
+    }
+
+    /// Lets the file give back its free pages while it is well above `bytes`.
+    pub fn set_limit(&self, bytes: u64) {
+        lock(&self.inner.state).limit = Some(bytes + bytes / 4);
+    }
+
     async fn run(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         self.send(job(done)).await?;
@@ -358,6 +385,20 @@ impl LogStore {
         }
         Ok(entries)
     }
+}
+
+fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(start) => *start,
+        Bound::Excluded(start) => start + 1,
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(end) => end + 1,
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
 }
 
 fn read_row(row: &rusqlite::Row<'_>) -> rusqlite::Result<(u64, u32, Vec<u8>)> {
@@ -451,7 +492,7 @@ impl Writer {
                     }
                     let _ = done.send(result);
                 }
-                Job::Truncate { done, .. } | Job::Purge { done, .. } => {
+                Job::Truncate { done, .. } | Job::Purge { done, .. } | Job::Flush { done } => {
                     // The write takes effect even if the caller has stopped waiting.
                     let _ = done.send(result);
                 }
@@ -461,6 +502,8 @@ impl Writer {
 
     fn write(&mut self, jobs: &[Job], committed: Option<LogId>) -> rusqlite::Result<()> {
         let _working = self.health.log.begin();
+        let mut limit = None;
+        self.with_state(|state| limit = state.limit);
         let txn = self.db.transaction()?;
         let mut extent = Extent { commits: self.extent.commits + 1, ..self.extent };
         for job in jobs {
@@ -476,6 +519,7 @@ impl Writer {
                         insert.execute(params![signed(index), record_checksum(index, &record), record])?;
                     }
                 }
+                Job::Flush { .. } => {}
                 Job::Vote { .. } if known_bug!(VoteNotSynced) => {}
                 Job::Vote { vote, .. } => write_meta(&txn, VOTE, &vote_out(vote))?,
                 Job::Truncate { .. } if known_bug!(TruncateInMemory) => extent.next = before,
@@ -485,6 +529,7 @@ impl Writer {
                 Job::Purge { upto, .. } => {
                     txn.prepare_cached("DELETE FROM entries WHERE idx <= ?1")?.execute([signed(upto.index)])?;
                     write_meta(&txn, PURGED, &log_id_out(upto))?;
+                    vacuum::shrink_towards(&txn, limit.unwrap_or(u64::MAX))?;
                 }
             }
         }
@@ -508,17 +553,26 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
-        let start = match range.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(start) => start + 1,
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(end) => end + 1,
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => u64::MAX,
-        };
+        let Range { start, end } = indexes(&range);
         Ok(self.read(start, end, usize::MAX)?)
+    }
+
+    /// Reads in parts, so that a state machine that is far behind does not load its whole backlog.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend {
+        let Range { mut start, end } = indexes(&range);
+        let log = self.clone();
+        let parts = std::iter::from_fn(move || {
+            let part = (start < end).then(|| log.read(start, end, READ_BYTES))?;
+            start = part.as_ref().ok().and_then(|entries| entries.last()).map_or(end, |last| last.log_id.index + 1);
+            Some(match part {
+                Ok(entries) => entries.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(io::Error::from(error))],
+            })
+        });
+        futures::stream::iter(parts.flatten())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -574,7 +628,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.push(entry.clone());
             }
         }
-        self.send(Job::Append { entries, done }).await
+        self.send(Job::Append { entries, done }).await?;
+        if lock(&self.inner.state).cache_bytes > UNSYNCED_BYTES {
+            self.run(|done| Job::Flush { done }).await?;
+        }
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
@@ -590,6 +648,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if state.cache.is_empty() {
                 state.cache_first = from;
             }
+            state.sizes.remove_from(from);
             state.flushed = state.flushed.min(from.saturating_sub(1));
             if state.last.is_some_and(|known| known.index >= from) {
                 state.last = last.max(state.purged);
@@ -606,6 +665,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.pop_front();
         }
         state.cache_first = state.cache_first.max(upto.index + 1);
+        state.sizes.remove_up_to(upto.index);
         state.purged = state.purged.max(Some(upto));
         state.last = state.last.max(Some(upto));
         Ok(())

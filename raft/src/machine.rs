@@ -4,8 +4,8 @@
 //! transaction; a command's outcome depends only on the command and the state; replies and events follow the commit.
 //!
 //! Deliberately absent: syncing. Changes lost in a power failure are replayed from the log, which is never purged
-//! beyond the last synced snapshot. A catalog that was not closed cleanly, or has changed since, is rebuilt: see
-//! [`shutdown_checksum`].
+//! beyond the last synced snapshot. A catalog that does not match its checksum is rebuilt: see
+//! [`crate::checkpoints`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,21 +22,25 @@ use prost::Message as _;
 use rusqlite::{Connection, params};
 
 use crate::blocking::{blocking, known_bug, seen};
-use crate::database::{self, signed};
+use crate::checkpoints::{Checkpoints, PageSums};
+use crate::database::signed;
 use crate::health::Health;
 use crate::marker::REPLACE;
 use crate::position::{DamagedPosition, Position};
 use crate::schema::{self, read_state, replace_rows, write_state};
 use crate::snapshot::{SnapshotBuilder, Snapshots, copy_checked};
+use crate::space::Space;
 use crate::types::{
     Applied, Entry, LogId, Snapshot, SnapshotFile, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes,
 };
 use crate::watch::Shared;
-use crate::{audit_log, query, shutdown_checksum};
+use crate::{audit_log, query, shutdown_checksum, vacuum};
 
 /// Maximum entries and bytes per transaction: enough to amortise the commit while keeping latency low.
 const BATCH_ENTRIES: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
+/// The most pages that one transaction gives back to the file system: 2 MiB.
+const SHRINK_PAGES: u32 = 512;
 
 /// The catalog cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -68,6 +72,10 @@ pub struct Catalog {
     pub at: Position,
     /// The node was shut down: nothing is applied any more.
     pub closed: bool,
+    checkpoints: Checkpoints,
+    space: Space,
+    /// The revision at the last call of [`Self::tidy`].
+    tidied_at: u64,
 }
 
 /// Each generation has its own file name, so that write-ahead logs cannot be mixed up.
@@ -80,55 +88,111 @@ fn generation_of(name: &str) -> Option<u64> {
 }
 
 impl Catalog {
-    /// Opens the newest catalog in `dir` if it is unchanged since a clean close. Otherwise creates an empty one, to be
-    /// rebuilt from the snapshot and log; `can_be_made_again` says whether those are complete.
-    pub fn open(dir: &Path, projection: Projection, can_be_made_again: bool) -> Result<Self, MachineError> {
-        let newest = generations(dir)?.into_iter().max();
-        let mut generation = newest.unwrap_or(1);
+    /// Opens the newest catalog in `dir`, if it is unchanged since its last checkpoint or a clean close.
+    pub fn reuse(dir: &Path, projection: Projection, space: &Space) -> Result<Option<Self>, MachineError> {
+        let Some(generation) = generations(dir)?.into_iter().max() else { return Ok(None) };
         let path = dir.join(file_name(generation));
-        let sealed =
-            shutdown_checksum::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
-        // This injected bug has an effect only if a catalog without a shutdown checksum is trusted too.
-        let trusted = known_bug!(AppliedApart) && newest.is_some();
-        if !sealed && !trusted {
-            if !can_be_made_again {
-                return Err(MachineError::Lost { path });
-            }
-            if newest.is_some() {
-                tracing::warn!(
-                    path = %path.display(),
-                    "the catalog was not closed cleanly: rebuilding it from the snapshot and log, which takes minutes \
-                     with a million datasets"
-                );
-                generation += 1;
-            }
+        // This injected bug has an effect only if an unchecked catalog is trusted too.
+        let is_trusted = known_bug!(AppliedApart);
+        let sums = if is_trusted { None } else { PageSums::recover(&path) };
+        let is_intact = sums.is_some()
+            || shutdown_checksum::open(&path).map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
+        if !is_intact && !is_trusted {
+            return Ok(None);
         }
         Self::remove_others(dir, generation)?;
-        Self::at_path(dir, projection, generation)
+        Self::open(dir, projection, generation, sums, space).map(Some)
     }
 
-    /// Closes the catalog cleanly so that it can be reused. If a reader is still active, it is rebuilt at the next
-    /// start.
+    /// Replaces the catalogs in `dir` with an empty one, to be rebuilt from the snapshot and log. `can_be_made_again`
+    /// says whether those are complete.
+    pub fn create(
+        dir: &Path,
+        projection: Projection,
+        space: &Space,
+        can_be_made_again: bool,
+    ) -> Result<Self, MachineError> {
+        let newest = generations(dir)?.into_iter().max();
+        let path = dir.join(file_name(newest.unwrap_or(1)));
+        if !can_be_made_again {
+            return Err(MachineError::Lost { path });
+        }
+        if newest.is_some() {
+            tracing::warn!(
+                path = %path.display(),
+                "the catalog was not closed cleanly, or is damaged: rebuilding it from the snapshot and log, which \
+                 takes minutes with a million datasets"
+            );
+        }
+        let generation = newest.map_or(1, |newest| newest + 1);
+        Self::remove_others(dir, generation)?;
+        Self::open(dir, projection, generation, None, space)
+    }
+
+    /// Opens the file of the next generation, which the caller has put into `dir`.
+    pub fn successor(&self, dir: &Path) -> Result<Self, MachineError> {
+        Self::open(dir, self.projection, self.generation + 1, None, &self.space)
+    }
+
+    fn open(
+        dir: &Path,
+        projection: Projection,
+        generation: u64,
+        sums: Option<PageSums>,
+        space: &Space,
+    ) -> Result<Self, MachineError> {
+        let path = dir.join(file_name(generation));
+        let open_error = |source| MachineError::Open { path: path.clone(), source };
+        let sums = if vacuum::convert(&path) { None } else { sums };
+        let db = schema::open_without_checkpoints(&path, projection).map_err(open_error)?;
+        let at = Position::decode(read_state(&db).map_err(open_error)?)?;
+        space.set_catalog_bytes(vacuum::total_bytes(&db).map_err(open_error)?);
+        let checkpoints = Checkpoints::start(&db, &path, sums, space.clone())
+            .map_err(|source| MachineError::Dir { dir: dir.to_owned(), source })?;
+        seen!(CatalogOpened { applied: at.applied.map(Into::into), revision: at.revision });
+        let space = space.clone();
+        Ok(Self { db, path, generation, projection, at, closed: false, checkpoints, space, tidied_at: 0 })
+    }
+
+    /// Closes the catalog cleanly so that it can be reused, also by an earlier release. If a reader is still active, it
+    /// is rebuilt at the next start.
     pub fn write_checksum(&mut self) {
-        let left = self.db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, i64>(0));
-        let sealed = match left {
-            Ok(0) => shutdown_checksum::write_checksum(&self.path).map_err(|error| error.to_string()),
-            Ok(_) => Err("it still has readers".into()),
-            Err(error) => Err(error.to_string()),
-        };
-        if let Err(reason) = sealed {
-            tracing::info!(reason, "the catalog was not closed cleanly: it will be rebuilt");
+        if !self.checkpoints.close(&self.db) {
+            tracing::info!("the catalog was not closed cleanly: it will be rebuilt");
+        } else if let Err(error) = shutdown_checksum::write_checksum(&self.path) {
+            tracing::info!(%error, "the catalog's shutdown checksum could not be written");
         }
     }
 
-    /// Opens the catalog file of the given generation.
-    pub fn at_path(dir: &Path, projection: Projection, generation: u64) -> Result<Self, MachineError> {
-        let path = dir.join(file_name(generation));
-        let open_error = |source| MachineError::Open { path: path.clone(), source };
-        let db = schema::open(&path, projection).map_err(open_error)?;
-        let at = Position::decode(read_state(&db).map_err(open_error)?)?;
-        seen!(CatalogOpened { applied: at.applied.map(Into::into), revision: at.revision });
-        Ok(Self { db, path, generation, projection, at, closed: false })
+    /// Must follow each commit: publishes the catalog's size, and bounds its write-ahead log.
+    pub fn after_commit(&mut self) {
+        if let Ok(bytes) = vacuum::total_bytes(&self.db) {
+            self.space.set_catalog_bytes(bytes);
+        }
+        self.checkpoints.after_commit(&self.db);
+    }
+
+    /// Gives some unused space back to the file system. Returns whether there may be more.
+    pub fn tidy(&mut self, health: &Health) -> bool {
+        if self.closed || health.failure().is_some() {
+            return false;
+        }
+        let Some(volume) = self.space.volume() else { return false };
+        let _working = health.machine.begin();
+        // While there is room, a few free pages are kept for the next writes.
+        let kept = if volume.room().is_low() { 128 << 10 } else { (volume.catalog / 8).max(2 << 20) };
+        // Moved pages pass through the write-ahead log, which must not grow while readers hold it.
+        let has_shrunk = !self.checkpoints.is_overdue()
+            && vacuum::unused_bytes(&self.db).is_ok_and(|unused| unused > kept)
+            && vacuum::shrink(&self.db, SHRINK_PAGES).unwrap_or(false);
+        if has_shrunk {
+            self.after_commit();
+        }
+        let is_idle = std::mem::replace(&mut self.tidied_at, self.at.revision) == self.at.revision;
+        if has_shrunk || (is_idle && (self.checkpoints.is_overdue() || volume.catalog_files > volume.catalog)) {
+            self.checkpoints.empty_wal(&self.db);
+        }
+        has_shrunk
     }
 
     /// Removes the catalog files of all generations except `keep`.
@@ -180,6 +244,7 @@ impl Catalog {
         write_state(&txn, &at.encode())?;
         txn.commit()?;
         self.at = at;
+        self.after_commit();
         #[cfg(debug_assertions)]
         for (entry, (revision, digest)) in entries.iter().zip(digests) {
             seen!(Applied { at: entry.log_id.into(), revision, digest });
@@ -212,8 +277,8 @@ fn apply_command(
     events: &mut Vec<Arc<Event>>,
 ) -> rusqlite::Result<Applied> {
     use v1::command::Kind;
-    let kind = match v1::Command::decode(command) {
-        Ok(v1::Command { kind: Some(kind), .. }) => kind,
+    let (kind, prune_audit) = match v1::Command::decode(command) {
+        Ok(v1::Command { kind: Some(kind), prune_audit }) => (kind, prune_audit),
         // The command comes from a newer release. All replicas of this release refuse it in the same way.
         Ok(v1::Command { kind: None, .. }) => {
             return Ok(Applied::Malformed { reason: "unknown kind of command".into() });
@@ -221,7 +286,13 @@ fn apply_command(
         Err(error) => return Ok(Applied::Malformed { reason: format!("undecodable command: {error}") }),
     };
     match kind {
-        Kind::Txn(txn) => apply_txn(db, projection, at, txn.into(), events),
+        Kind::Txn(txn) => {
+            let applied = apply_txn(db, projection, at, txn.into(), events)?;
+            if prune_audit > 0 {
+                audit_log::delete_up_to(db, prune_audit)?;
+            }
+            Ok(applied)
+        }
         Kind::Compact(upto) if upto > at.revision => Ok(Applied::Future { newest: Revision(at.revision) }),
         Kind::Compact(upto) => {
             if upto > at.compacted {
@@ -330,6 +401,7 @@ pub fn close(catalog: &Mutex<Catalog>, whole: bool) {
     if !std::mem::replace(&mut catalog.closed, true) && whole {
         catalog.write_checksum();
     }
+    catalog.checkpoints.abandon();
 }
 
 /// Raft's state machine over the catalog.
@@ -339,26 +411,19 @@ pub struct StateMachine {
     snapshots: Arc<Snapshots>,
 }
 
-fn lock(catalog: &Mutex<Catalog>) -> MutexGuard<'_, Catalog> {
+pub fn lock(catalog: &Mutex<Catalog>) -> MutexGuard<'_, Catalog> {
     // Poisoning is harmless: a panic leaves at worst an open transaction, which SQLite rolls back.
     catalog.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl StateMachine {
-    /// Opens the catalog in `dir`.
-    pub fn open(
-        dir: &Path,
-        projection: Projection,
-        snapshots: Arc<Snapshots>,
-        health: Arc<Health>,
-        can_be_made_again: bool,
-    ) -> Result<(Self, Arc<Shared>), MachineError> {
-        let catalog = Catalog::open(dir, projection, can_be_made_again)?;
+    /// The state machine over `catalog`, and what it publishes to readers.
+    pub fn over(catalog: Catalog, snapshots: Arc<Snapshots>, health: Arc<Health>) -> (Self, Arc<Shared>) {
         let at = &catalog.at;
         let shared = Shared::new(&catalog.path, catalog.generation, Revision(at.revision), at.entries(), health);
         let shared = Arc::new(shared);
         let machine = Self { catalog: Arc::new(Mutex::new(catalog)), shared: Arc::clone(&shared), snapshots };
-        Ok((machine, shared))
+        (machine, shared)
     }
 
     /// The handle to pass to [`close`].
@@ -372,7 +437,7 @@ impl StateMachine {
         shared: &Shared,
         snapshots: &Snapshots,
         meta: &SnapshotMeta,
-        snapshot: &SnapshotFile,
+        mut snapshot: SnapshotFile,
     ) -> io::Result<()> {
         if catalog.closed {
             return Err(io::Error::other("the node was shut down"));
@@ -380,13 +445,13 @@ impl StateMachine {
         let dir = snapshots.dir().to_owned();
         let generation = catalog.generation + 1;
         // Save the snapshot first, so that after a crash the next start finds and installs it.
-        snapshots.keep(meta, snapshot)?;
+        snapshots.keep(meta, &mut snapshot)?;
         let mut file = tempfile::Builder::new().prefix("incoming-").tempfile_in(&dir)?;
-        copy_checked(snapshot, file.as_file_mut())?;
+        copy_checked(&snapshot, file.as_file_mut())?;
         file.as_file().sync_all()?;
         file.persist(dir.join(file_name(generation))).map_err(|error| error.error)?;
         crate::marker::sync_dir(&dir)?;
-        let new = Catalog::at_path(&dir, catalog.projection, generation).map_err(io::Error::other)?;
+        let new = catalog.successor(&dir).map_err(io::Error::other)?;
         if new.at.applied != meta.last_log_id {
             return Err(io::Error::other(format!(
                 "the snapshot holds the state at {:?} but is announced as {:?}",
@@ -458,15 +523,24 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let (path, at, bytes) = {
             let catalog = lock(&self.catalog);
-            let pages: i64 = catalog.db.query_row("PRAGMA page_count", [], |row| row.get(0)).unwrap_or(0);
-            let page: i64 = catalog.db.query_row("PRAGMA page_size", [], |row| row.get(0)).unwrap_or(0);
-            (catalog.path.clone(), catalog.at.entries(), database::unsigned(pages.saturating_mul(page)))
+            (catalog.path.clone(), catalog.at.entries(), vacuum::total_bytes(&catalog.db).unwrap_or(0))
         };
         if !force && !self.snapshots.due(at, bytes) {
             return None;
         }
         if !force && !self.snapshots.has_space(bytes) {
             return None;
+        }
+        // The log will be purged up to here, so a catalog that is reused after a kill must not be older.
+        let catalog = Arc::clone(&self.catalog);
+        let checkpoint = blocking(move || {
+            let catalog = &mut *lock(&catalog);
+            if !catalog.closed {
+                catalog.checkpoints.empty_wal(&catalog.db);
+            }
+        });
+        if let Err(error) = checkpoint.await {
+            tracing::warn!(%error, "no checkpoint was made before the snapshot");
         }
         Some(SnapshotBuilder::new(&path, Arc::clone(&self.snapshots), Arc::clone(&self.shared.health)))
     }
@@ -481,7 +555,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             (Arc::clone(&self.catalog), Arc::clone(&self.shared), Arc::clone(&self.snapshots));
         let meta = meta.clone();
         blocking(move || {
-            Self::install(&mut lock(&catalog), &shared, &snapshots, &meta, &snapshot).inspect_err(|error| {
+            Self::install(&mut lock(&catalog), &shared, &snapshots, &meta, snapshot).inspect_err(|error| {
                 shared.health.fail_with("a snapshot cannot be installed", error);
             })
         })

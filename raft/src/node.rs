@@ -19,20 +19,21 @@ use prost::Message as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::blocking::{blocking, is_simulated};
+use crate::blocking::{blocking, is_simulated, known_bug};
 use crate::config::Config;
 use crate::context::{Inner, OpenFiles};
 use crate::health::{self, Failure, FailureKind, Health};
 use crate::log::{LogError, LogStore};
-use crate::machine::{MachineError, Raft, StateMachine};
+use crate::machine::{Catalog, MachineError, Raft, StateMachine};
 use crate::marker::{self, MarkerError};
 use crate::membership::{self, Change, Member, MembershipError};
 use crate::snapshot::Snapshots;
+use crate::space::Space;
 use crate::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch, check_key, check_txn};
 use crate::transport::{Network, PeerConnector, Peers};
 use crate::types::{Applied, Command};
 use crate::watch::{LocalWatch, Shared};
-use crate::{handover, propose, query, read, seed};
+use crate::{handover, propose, query, read, seed, upkeep};
 
 /// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, times three.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
@@ -143,12 +144,13 @@ impl RaftStore {
             let (id, cluster, after) = (config.node_id, config.cluster_id.clone(), config.snapshot_after);
             let health = Arc::new(Health::default());
             let opened = blocking(move || open_files(&dir, projection, id, &cluster, after, health)).await;
-            let Opened { files, machine, shared, snapshots } =
+            let Opened { files, machine, shared, snapshots, space } =
                 opened.map_err(|error| OpenError::Start { reason: error.to_string() })??;
             let log = files.log.clone();
+            let catalog = machine.catalog();
             let peers = Arc::new(Peers::new(id, config.cluster_id.clone(), connector));
             let network = Network { peers: Arc::clone(&peers) };
-            let raft = Raft::new(id, raft_config, network, log, machine)
+            let raft = Raft::new(id, raft_config, network, log.clone(), machine)
                 .await
                 .map_err(|error| OpenError::Start { reason: error.to_string() })?;
             let (proposals, proposal_queue) = propose::queue();
@@ -165,9 +167,10 @@ impl RaftStore {
                 changing: tokio::sync::Mutex::new(()),
                 recovered: watch::Sender::new(false),
                 history: config.history,
+                space,
                 files: Mutex::new(Some(files)),
             });
-            let tasks = vec![
+            let mut tasks = vec![
                 fluvial_runtime::spawn(follow_leadership(Arc::clone(&inner))),
                 fluvial_runtime::spawn(follow_recovery(Arc::clone(&inner))),
                 fluvial_runtime::spawn(propose::run(Arc::clone(&inner), proposal_queue)),
@@ -176,6 +179,14 @@ impl RaftStore {
                 fluvial_runtime::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
                 fluvial_runtime::spawn(stop_when_failed(Arc::clone(&inner))),
             ];
+            // These tasks follow the size of the real disk, on which a simulation must not depend.
+            if !is_simulated() {
+                tasks.extend([
+                    fluvial_runtime::spawn(upkeep::bound_files(Arc::clone(&inner), log, catalog)),
+                    fluvial_runtime::spawn(upkeep::bound_records(Arc::clone(&inner))),
+                    fluvial_runtime::spawn(upkeep::verify_snapshot(Arc::clone(&inner))),
+                ]);
+            }
             Ok(Self { inner, tasks: Arc::new(Tasks(Mutex::new(tasks))) })
         }
         .boxed()
@@ -356,6 +367,7 @@ impl RaftStore {
 
     async fn command(&self, kind: v1::command::Kind) -> Result<Applied, StoreError> {
         let command = Command(Bytes::from(v1::Command { kind: Some(kind), prune_audit: 0 }.encode_to_vec()));
+        let _writing = self.inner.space.writing(command.0.len() as u64);
         propose::propose(&self.inner, command).await
     }
 }
@@ -365,6 +377,7 @@ struct Opened {
     machine: StateMachine,
     shared: Arc<Shared>,
     snapshots: Arc<Snapshots>,
+    space: Space,
 }
 
 fn open_files(
@@ -383,18 +396,27 @@ fn open_files(
     if new {
         marker::write(dir, id, cluster)?;
     }
-    let snapshots =
-        Snapshots::open(dir, after).map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
+    let space = Space::of(dir);
+    // A killed node may have applied entries that its own log had not synced yet. Such a catalog is not reused.
+    let reused = Catalog::reuse(dir, projection, &space)?;
+    let fits_log = |catalog: &Catalog| catalog.at.applied.map_or_else(|| log.cut_before() == 0, |id| log.reaches(id));
+    let reused = reused.filter(|catalog| known_bug!(AppliedApart) || fits_log(catalog));
+    let applied = reused.as_ref().and_then(|catalog| catalog.at.applied);
+    let is_unneeded = |snapshot| !is_simulated() && Some(snapshot) <= applied && log.reaches(snapshot);
+    let snapshots = Snapshots::open_unverified(dir, after, is_unneeded)
+        .map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
     let snapshots = Arc::new(snapshots);
-    let can_be_made_again = snapshots.entries() >= log.cut_before();
-    let (machine, shared) =
-        StateMachine::open(dir, projection, Arc::clone(&snapshots), Arc::clone(&health), can_be_made_again)?;
+    let catalog = match reused {
+        Some(catalog) => catalog,
+        None => Catalog::create(dir, projection, &space, snapshots.entries() >= log.cut_before())?,
+    };
+    let (machine, shared) = StateMachine::over(catalog, Arc::clone(&snapshots), Arc::clone(&health));
     if snapshots.remove_damaged().map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })? {
         // Force the next snapshot request, which follows the first entry.
         snapshots.force();
     }
     let files = OpenFiles { log, catalog: machine.catalog(), health, _lock: lock };
-    Ok(Opened { files, machine, shared, snapshots })
+    Ok(Opened { files, machine, shared, snapshots, space })
 }
 
 /// Shuts Raft down after a disk failure, so that this node sends no more heartbeats or votes.
@@ -448,7 +470,7 @@ async fn follow_recovery(inner: Arc<Inner>) {
     }
 }
 
-/// Bounds the history. The leader proposes compactions, so that all replicas compact identically.
+/// Bounds the number of revisions. The leader proposes compactions, so that all replicas compact identically.
 async fn forget_history(inner: Arc<Inner>) {
     // Compact a hundredth of the history at a time, which keeps each deleting transaction short.
     let slack = (inner.history / 100).max(1);
@@ -539,6 +561,10 @@ impl Store for RaftStore {
             return *self.inner.leadership.borrow();
         }
         Leadership { leader: None, is_self: false, ..known }
+    }
+
+    fn space(&self) -> Space {
+        self.inner.space.clone()
     }
 
     fn failure(&self) -> Option<Failure> {

@@ -22,10 +22,12 @@ use crate::database::{signed, unsigned};
 use crate::health::{self, Failure};
 use crate::machine::{Catalog, MachineError, file_name, record};
 use crate::marker::{self, MarkerError};
+use crate::retention::Retention;
 use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
+use crate::space::Space;
 use crate::store::{ListRequest, Listing, StoreError, Watch};
 use crate::watch::{LocalWatch, Shared};
-use crate::{audit_log, query};
+use crate::{audit_log, query, upkeep};
 
 /// Changes between checks of the history's size: 1% of the default retention.
 const TRIM_INTERVAL: usize = 1000;
@@ -72,6 +74,7 @@ struct Open {
     source: String,
     /// The number of changes applied since the size of the history was last checked.
     untrimmed: usize,
+    retention: Retention,
     /// Keeps the directory locked while this file is open.
     _lock: std::fs::File,
 }
@@ -85,6 +88,7 @@ pub struct Replica {
     /// How many changes of history are kept.
     history: usize,
     projection: Projection,
+    space: Space,
 }
 
 /// A new catalog that is being filled.
@@ -103,12 +107,14 @@ impl Replica {
         std::fs::create_dir_all(dir).map_err(|source| ReplicaError::Dir { dir: dir.to_owned(), source })?;
         let lock = marker::lock(dir)?;
         remove_unfinished(dir).map_err(|source| ReplicaError::Dir { dir: dir.to_owned(), source })?;
-        let catalog = Catalog::open(dir, projection, true)?;
+        let space = Space::of(dir);
+        let reused = Catalog::reuse(dir, projection, &space)?;
+        let catalog = reused.map_or_else(|| Catalog::create(dir, projection, &space, true), Ok)?;
         let source = source_of(&catalog.db).map_err(ReplicaError::Source)?;
         let revision = Revision(catalog.at.revision);
         let shared = Arc::new(Shared::new(&catalog.path, catalog.generation, revision, 0, Arc::default()));
-        let open = Open { catalog, source, untrimmed: 0, _lock: lock };
-        Ok(Self { dir: dir.into(), open: Arc::new(Mutex::new(Some(open))), shared, history, projection })
+        let open = Open { catalog, source, untrimmed: 0, retention: Retention::default(), _lock: lock };
+        Ok(Self { dir: dir.into(), open: Arc::new(Mutex::new(Some(open))), shared, history, projection, space })
     }
 
     /// Identifies the upstream store; empty until the first sync.
@@ -174,9 +180,9 @@ impl Replica {
             let mut open = replica.lock();
             let open = open.as_mut().ok_or_else(closed)?;
             filling.finish(&source, revision, &replica.dir, open.catalog.generation + 1)?;
-            open.catalog = Catalog::at_path(&replica.dir, replica.projection, open.catalog.generation + 1)
-                .map_err(StoreError::storage)?;
+            open.catalog = open.catalog.successor(&replica.dir).map_err(StoreError::storage)?;
             open.source = source;
+            open.retention = Retention::default();
             let generation = open.catalog.generation;
             replica.shared.replace(&open.catalog.path, generation, revision, 0);
             Catalog::remove_others(&replica.dir, generation).map_err(StoreError::storage)
@@ -201,13 +207,44 @@ impl Replica {
         health::watch_stalls(Arc::clone(&self.shared.health), limit).await;
     }
 
+    /// The space on the hubs' disks.
+    #[must_use]
+    pub fn space(&self) -> Space {
+        self.space.clone()
+    }
+
+    /// Bounds the history by bytes and shrinks the catalog, forever.
+    pub async fn bound_files(&self) {
+        let mut revisions = self.revisions();
+        let mut has_work = false;
+        loop {
+            upkeep::next_round(&mut revisions, has_work).await;
+            let replica = self.clone();
+            let tidied = blocking(move || replica.tidy()).await;
+            has_work =
+                tidied.inspect_err(|error| tracing::debug!(%error, "the catalog was not tidied")).unwrap_or(false);
+        }
+    }
+
+    /// Returns whether there may be more to do.
+    fn tidy(&self) -> Result<bool, StoreError> {
+        let mut open = self.lock();
+        let open = open.as_mut().filter(|_| self.failure().is_none()).ok_or_else(closed)?;
+        let cut = open.retention.history_cut(&open.catalog.db, &self.space).map_err(query::failed)?.map(Revision);
+        if cut.is_some() {
+            let _working = self.shared.health.machine.begin();
+            open.apply(Vec::new(), Vec::new(), Revision(0), cut, self.history).map_err(query::failed)?;
+        }
+        Ok(open.catalog.tidy(&self.shared.health) || cut.is_some())
+    }
+
     /// Whether no disk write is in progress.
     #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.shared.health.is_idle()
     }
 
-    /// Stops writing, so that the directory can be reopened. A catalog that was not closed is resynced from scratch.
+    /// Stops writing, so that the directory can be reopened. After a failure, the catalog is resynced from scratch.
     pub fn close(&self) {
         if let Some(mut open) = self.lock().take()
             && self.failure().is_none()
@@ -316,6 +353,7 @@ impl Open {
         write_state(&txn, &state)?;
         txn.commit()?;
         (at.revision, at.compacted) = (state.revision, state.compacted);
+        self.catalog.after_commit();
         Ok(events)
     }
 }

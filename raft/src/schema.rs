@@ -14,21 +14,28 @@ use fluvial_base::table::{AUDIT_TABLE, Cell, Projection, Row, RowChanges, Table}
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 
-use crate::audit_log;
 use crate::database::{self, signed, unsigned};
+use crate::{audit_log, vacuum};
 
 /// The format of the tables below.
 const FORMAT: i64 = 1;
 
 /// How long a connection waits for another one's lock before it reports an error.
-const BUSY: std::time::Duration = std::time::Duration::from_secs(10);
+pub const BUSY: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Opens the catalog for writing, creates what is missing and rebuilds the projection if it is outdated.
 pub fn open(path: &Path, projection: Projection) -> rusqlite::Result<Connection> {
-    let mut db = database::open(path, BUSY)?;
-    // No sync is needed: a catalog that was not closed cleanly is rebuilt from the log (`shutdown_checksum`).
-    db.pragma_update(None, "synchronous", "OFF")?;
+    let db = open_without_checkpoints(path, projection)?;
     db.pragma_update(None, "wal_autocheckpoint", 4000)?;
+    Ok(db)
+}
+
+/// Like [`open`], for a caller that makes all checkpoints itself.
+pub fn open_without_checkpoints(path: &Path, projection: Projection) -> rusqlite::Result<Connection> {
+    let mut db = vacuum::open(path, BUSY)?;
+    // No sync is needed: a catalog that does not match its checksum is rebuilt from the log.
+    db.pragma_update(None, "synchronous", "OFF")?;
+    db.pragma_update(None, "wal_autocheckpoint", 0)?;
     // A 16 MiB page cache holds the upper B-tree levels of a catalog with a million objects.
     db.pragma_update(None, "cache_size", -16_384)?;
     db.set_prepared_statement_cache_capacity(128);

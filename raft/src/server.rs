@@ -121,8 +121,9 @@ impl PeerServer {
             .map_err(malformed)?;
         let meta = SnapshotMeta { last_log_id: header.last_log_id.map(log_id_in), last_membership: membership };
         let vote = vote_in(header.vote, "PeerSnapshotHeader").map_err(malformed)?;
-        // The snapshot needs three times its size: the received file, the retained copy and the installed catalog.
-        if !self.inner.snapshots.has_space(header.bytes.saturating_mul(3)) {
+        // The received file replaces the retained snapshot, and is then copied to become the catalog.
+        let replaced = self.inner.space.volume().map_or(0, |volume| volume.snapshot.min(header.bytes));
+        if !self.inner.snapshots.has_space(header.bytes.saturating_mul(2) - replaced) {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
         let mut file = self.inner.snapshots.incoming().map_err(disk)?;
@@ -142,9 +143,8 @@ impl PeerServer {
         if (bytes, crc32c) != (header.bytes, header.crc32c) {
             return Err(Status::data_loss("the snapshot was corrupted in transit: checksum mismatch"));
         }
-        // The temporary file is unlinked on drop; this handle keeps the data until it is installed.
         let opened = file.reopen().map_err(disk)?;
-        Ok((vote, Snapshot { meta, snapshot: SnapshotFile { file: opened, bytes, crc32c } }))
+        Ok((vote, Snapshot { meta, snapshot: SnapshotFile { file: opened, bytes, crc32c, received: Some(file) } }))
     }
 }
 

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use openraft::storage::RaftSnapshotBuilder;
-use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
+use rusqlite::{Connection, OpenFlags};
 
 use crate::blocking::{blocking, known_bug, seen};
 use crate::database;
@@ -27,8 +27,9 @@ use crate::types::{LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 /// A snapshot is due only after one new log entry per this many bytes of catalog. This keeps the cost of snapshots per
 /// entry below the cost of writing the entry.
 const BYTES_PER_ENTRY: u64 = 2048;
-/// Free space to leave for the log and catalog: twice the maximum size of the larger write-ahead log.
-const SPARE_BYTES: u64 = 32 << 20;
+/// Free space to leave for the writes during a snapshot, besides an eighth of the snapshot's size.
+const SPARE_BYTES: u64 = 4 << 20;
+const MAX_SPARE_BYTES: u64 = 32 << 20;
 /// The lock timeout for a new snapshot file. It is short, because no other connection uses that file.
 const BUSY: std::time::Duration = std::time::Duration::from_secs(1);
 /// The buffer size for copying a snapshot.
@@ -99,11 +100,22 @@ pub struct Snapshots {
     warned: AtomicBool,
     /// Snapshots that do not match the checksum in their name.
     damaged: Vec<PathBuf>,
+    /// The snapshot that was accepted at the start without reading all of it.
+    unverified: Option<RetainedSnapshot>,
+    /// Whether that snapshot has turned out to be damaged, and is still the current one.
+    is_damaged: AtomicBool,
 }
 
 impl Snapshots {
     /// Finds the newest intact snapshot in `dir` and removes leftovers from crashes.
     pub fn open(dir: &Path, after: u64) -> io::Result<Self> {
+        Self::open_unverified(dir, after, |_| false)
+    }
+
+    /// Like [`Self::open`], but leaves the checksum to [`Self::verify`] if the node can start without the contents of
+    /// a snapshot at that position.
+    pub fn open_unverified(dir: &Path, after: u64, is_unneeded: impl Fn(LogId) -> bool) -> io::Result<Self> {
+        let mut unverified = None;
         let mut kept: Vec<(RetainedSnapshot, PathBuf)> = Vec::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
@@ -119,6 +131,9 @@ impl Snapshots {
         for (found, path) in kept.into_iter().rev() {
             if current.is_some() {
                 std::fs::remove_file(path)?;
+            } else if position_of(&path).is_some_and(|id| id.index + 1 == found.entries && is_unneeded(id)) {
+                unverified = Some(found.clone());
+                current = Some(found);
             } else if copy(&mut File::open(&path)?, None)?.crc32c == found.crc32c {
                 current = Some(found);
             } else {
@@ -133,7 +148,25 @@ impl Snapshots {
             forced: AtomicBool::new(false),
             warned: AtomicBool::new(false),
             damaged,
+            unverified,
+            is_damaged: AtomicBool::new(false),
         })
+    }
+
+    /// Reads the snapshot that [`Self::open_unverified`] has accepted, and notes whether it is damaged.
+    pub fn verify(&self) {
+        let Some(kept) = &self.unverified else { return };
+        let path = self.dir.join(kept.name());
+        let found = File::open(&path).and_then(|mut file| copy(&mut file, None));
+        let current = self.lock();
+        if current.as_ref() == Some(kept) && !found.is_ok_and(|found| found.crc32c == kept.crc32c) {
+            tracing::error!(path = %path.display(), "this snapshot is damaged: building a new one from the catalog");
+            self.is_damaged.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
     }
 
     /// The number of log entries the snapshot covers; 0 if there is none.
@@ -170,7 +203,7 @@ impl Snapshots {
     /// Whether the disk has space for `bytes` plus concurrent writes. If not, the log keeps growing without compaction.
     pub fn has_space(&self, bytes: u64) -> bool {
         let Some(free) = free_bytes(&self.dir) else { return true };
-        let enough = free >= bytes.saturating_add(SPARE_BYTES);
+        let enough = free >= bytes.saturating_add((SPARE_BYTES + bytes / 8).min(MAX_SPARE_BYTES));
         if !enough && !self.warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(dir = %self.dir.display(), free, bytes, "no room for a snapshot: the log will grow until there is enough space");
         }
@@ -189,11 +222,14 @@ impl Snapshots {
         tempfile::Builder::new().prefix("incoming-").tempfile_in(&self.dir)
     }
 
-    /// Saves a copy of `snapshot`, described by `meta`, as the current snapshot.
-    pub fn keep(&self, meta: &SnapshotMeta, snapshot: &SnapshotFile) -> io::Result<()> {
+    /// Saves `snapshot`, described by `meta`, as the current snapshot.
+    pub fn keep(&self, meta: &SnapshotMeta, snapshot: &mut SnapshotFile) -> io::Result<()> {
         let kept = RetainedSnapshot { entries: meta.last_log_id.map_or(0, |id| id.index + 1), crc32c: snapshot.crc32c };
         if self.lock().as_ref() == Some(&kept) {
             return Ok(());
+        }
+        if let Some(file) = snapshot.received.take() {
+            return self.make_current(file, kept);
         }
         let mut file = self.incoming()?;
         copy_checked(snapshot, file.as_file_mut())?;
@@ -210,6 +246,7 @@ impl Snapshots {
         }
         file.persist(self.dir.join(kept.name())).map_err(|error| error.error)?;
         sync_dir(&self.dir)?;
+        self.is_damaged.store(false, Ordering::Relaxed);
         if let Some(old) = current.replace(kept.clone())
             && old != kept
         {
@@ -227,8 +264,12 @@ impl Snapshots {
         let file = File::open(&path)?;
         let bytes = file.metadata()?.len();
         let meta = meta_of(&open_reader(&path).map_err(io::Error::other)?)?;
-        Ok(Some(Snapshot { meta, snapshot: SnapshotFile { file, bytes, crc32c: kept.crc32c } }))
+        Ok(Some(Snapshot { meta, snapshot: SnapshotFile { file, bytes, crc32c: kept.crc32c, received: None } }))
     }
+}
+
+fn position_of(snapshot: &Path) -> Option<LogId> {
+    meta_of(&open_reader(snapshot).ok()?).ok()?.last_log_id
 }
 
 fn meta_of(db: &Connection) -> io::Result<SnapshotMeta> {
@@ -264,13 +305,19 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
     let meta = meta_of(source)?;
     let mut file = snapshots.incoming()?;
     {
-        let mut copy = database::open(file.path(), BUSY).map_err(io::Error::other)?;
+        let copy = Connection::open_with_flags_and_vfs(file.path(), OpenFlags::default(), database::DATABASE_VFS);
+        let mut copy = copy.map_err(io::Error::other)?;
+        // With a journal, the copy would need twice its size.
+        copy.pragma_update(None, "journal_mode", "OFF").map_err(io::Error::other)?;
         copy.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
         let step = Backup::new(source, &mut copy).and_then(|backup| backup.step(-1)).map_err(io::Error::other)?;
         if step != StepResult::Done {
             return Err(io::Error::other("the catalog could not be copied: it stayed locked"));
         }
-        // Without a write-ahead log, the file can be opened read-only.
+        drop(copy);
+        // The copied header asks for a write-ahead log. Without one, the file can be opened read-only.
+        let copy = database::open(file.path(), BUSY).map_err(io::Error::other)?;
+        copy.pragma_update(None, "synchronous", "OFF").map_err(io::Error::other)?;
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(io::Error::other)?;
     }
     file.rewind()?;
@@ -279,7 +326,7 @@ pub fn build(source: &Connection, snapshots: &Snapshots) -> io::Result<Snapshot>
     let open = file.reopen()?;
     snapshots.make_current(file, kept)?;
     seen!(Built { at: meta.last_log_id.map(Into::into) });
-    Ok(Snapshot { meta, snapshot: SnapshotFile { file: open, bytes, crc32c } })
+    Ok(Snapshot { meta, snapshot: SnapshotFile { file: open, bytes, crc32c, received: None } })
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {

@@ -188,4 +188,6 @@ pub struct SnapshotFile {
     pub file: File,
     pub bytes: u64,
     pub crc32c: u32,
+    /// The temporary file of a snapshot that was received and verified. Keeping it needs no copy.
+    pub received: Option<tempfile::NamedTempFile>,
 }

@@ -164,23 +164,26 @@ async fn corruption_is_detected_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unclosed_catalog_is_rebuilt_from_the_log() {
+async fn an_unclosed_catalog_is_reused_and_a_damaged_one_is_rebuilt_from_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster(1, dir.path(), |_| {}).await;
     for number in 0..30 {
         commit(&nodes[0].store, put(format!("key/{number}"), "value")).await.unwrap();
     }
     let expected = all(&nodes[0].store).await;
-    let killed = dir.path().join("killed");
+    let (killed, damaged) = (dir.path().join("killed"), dir.path().join("damaged"));
     copy(&nodes[0].config.data_dir, &killed);
     let config = nodes.remove(0).stop().await;
-    let node = Node::restart(Config { data_dir: killed, ..config.clone() }).await;
-    assert_eq!(node.store.catalog_generation(), 2);
-    assert_eq!(all(&node.store).await, expected);
-    node.stop().await;
-    // A cleanly closed catalog is reused.
-    let node = Node::restart(config).await;
-    assert_eq!(node.store.catalog_generation(), 1);
-    assert_eq!(all(&node.store).await, expected);
-    node.stop().await;
+    copy(&config.data_dir, &damaged);
+    for file in std::fs::read_dir(&damaged).unwrap().map(Result::unwrap) {
+        if file.file_name().to_string_lossy().starts_with("catalog") {
+            std::fs::write(file.path(), [0xff; 8192]).unwrap();
+        }
+    }
+    for (data_dir, generation) in [(killed, 1), (damaged, 2), (config.data_dir.clone(), 1)] {
+        let node = Node::restart(Config { data_dir: data_dir.clone(), ..config.clone() }).await;
+        assert_eq!(node.store.catalog_generation(), generation, "{data_dir:?}");
+        assert_eq!(all(&node.store).await, expected);
+        node.stop().await;
+    }
 }

@@ -11,7 +11,7 @@ use fluvial_base::table::Projection;
 use fluvial_raft::health::Failure;
 use fluvial_raft::replica::{Replica, ReplicaError};
 use fluvial_raft::store::{check_key, check_txn};
-use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Member, Role, Store, StoreError, Watch};
+use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Member, Role, Space, Store, StoreError, Watch};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -108,6 +108,8 @@ impl EtcdStore {
         tasks.spawn(follow::run(Arc::clone(&inner)));
         let stalls = inner.replica.clone();
         tasks.spawn(async move { stalls.watch_stalls(config.disk).await });
+        let bounded = inner.replica.clone();
+        tasks.spawn(async move { bounded.bound_files().await });
         tasks.spawn(read::run(Arc::clone(&inner), queue));
         let presence = tokio::spawn(presence::run(Arc::clone(&inner), cancel.clone()));
         Ok(Self { inner, cancel, tasks: Arc::new(Mutex::new(tasks)), presence: Arc::new(Mutex::new(Some(presence))) })
@@ -344,6 +346,10 @@ impl Store for EtcdStore {
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.subscribe()
+    }
+
+    fn space(&self) -> Space {
+        self.inner.replica.space()
     }
 
     fn failure(&self) -> Option<Failure> {

@@ -78,7 +78,7 @@ impl Extent {
     pub(super) fn after(self, job: &Job) -> u64 {
         match job {
             Job::Append { entries, .. } => entries.last().map_or(self.next, |last| last.log_id.index + 1),
-            Job::Vote { .. } => self.next,
+            Job::Vote { .. } | Job::Flush { .. } => self.next,
             Job::Truncate { from, .. } => self.next.min(*from),
             Job::Purge { upto, .. } => self.next.max(upto.index + 1),
         }

@@ -20,7 +20,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, tempfile::TempDir> for Bui
         let dir = tempfile::tempdir().unwrap();
         let log = LogStore::open(&dir.path().join("log.db"), Arc::default()).unwrap();
         let snapshots = Arc::new(Snapshots::open(dir.path(), 1000).unwrap());
-        let (machine, _) = StateMachine::open(dir.path(), PROJECTION, snapshots, Arc::default(), true).unwrap();
+        let catalog = Catalog::create(dir.path(), PROJECTION, &Space::default(), true).unwrap();
+        let (machine, _) = StateMachine::over(catalog, snapshots, Arc::default());
         Ok((dir, log, machine))
     }
 }
@@ -110,7 +111,7 @@ proptest! {
     #[test]
     fn the_catalog_matches_the_reference_model(steps in prop::collection::vec(step(), 1..60)) {
         let dir = tempfile::tempdir().unwrap();
-        let mut catalog = Catalog::open(dir.path(), PROJECTION, true).unwrap();
+        let mut catalog = Catalog::create(dir.path(), PROJECTION, &Space::default(), true).unwrap();
         let mut oracle = Oracle { states: vec![BTreeMap::new()], compacted: 0 };
         let mut recorded = 0;
         let name = |key: u8| format!("key/{key}");
@@ -157,7 +158,7 @@ proptest! {
                 Step::Reopen => {
                     catalog.write_checksum();
                     drop(catalog);
-                    catalog = Catalog::open(dir.path(), PROJECTION, false).unwrap();
+                    catalog = Catalog::reuse(dir.path(), PROJECTION, &Space::default()).unwrap().unwrap();
                     prop_assert_eq!(catalog.at.revision, newest);
                 }
             }

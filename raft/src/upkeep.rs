@@ -1,0 +1,150 @@
+//! ② The background tasks that keep a node's files within their limits in bytes.
+//!
+//! Each node bounds its own log and snapshot. History and audit log are replicated state, so the leader proposes what
+//! to remove from them.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use fluvial_base::store::Txn;
+use fluvial_proto::v1;
+use fluvial_proto::v1::command::Kind;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use prost::Message as _;
+use tokio::sync::watch;
+
+use crate::blocking::blocking;
+use crate::context::Inner;
+use crate::log::LogStore;
+use crate::machine::{self, Catalog};
+use crate::retention::Retention;
+use crate::space::{PeerSpace, Volume};
+use crate::store::StoreError;
+use crate::types::Command;
+use crate::{audit_log, propose, query};
+
+/// The pause between two rounds while writes arrive, and while none do.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+/// The most that is purged from the log in one transaction, which keeps it short.
+const PURGE_BYTES: u64 = 32 << 20;
+
+/// Waits for the next round, which comes soon if the last one left work or `progress` has changed.
+pub async fn next_round<T>(progress: &mut watch::Receiver<T>, has_work: bool) {
+    tokio::time::sleep(BUSY_PAUSE).await;
+    if !has_work {
+        // An idle store has rounds too, because other files can fill its disk.
+        let _ = tokio::time::timeout(IDLE_PAUSE, progress.changed()).await;
+    }
+}
+
+/// Shrinks the catalog, takes snapshots and purges the log, until Raft stops.
+pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Catalog>>) {
+    let mut applied = inner.shared.applied();
+    let mut is_shrinking = false;
+    let mut purging = 0;
+    loop {
+        next_round(&mut applied, is_shrinking).await;
+        let catalog = Arc::clone(&catalog);
+        let health = Arc::clone(&inner.shared.health);
+        let space = inner.space.clone();
+        let tidied = blocking(move || (machine::lock(&catalog).tidy(&health), space.volume())).await;
+        let Ok((has_more, volume)) = tidied else { return };
+        is_shrinking = has_more;
+        let Some(volume) = volume else { continue };
+        let limit = volume.log_limit();
+        log.set_limit(limit);
+        let covered = inner.raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index + 1);
+        let has_news = *applied.borrow() > covered;
+        let is_due = (has_news && log.sizes(|sizes| sizes.bytes_from(covered)) >= limit)
+            || (!is_shrinking && has_oversized_snapshot(&volume))
+            || inner.snapshots.is_damaged();
+        if is_due && volume.incoming == 0 && inner.snapshots.has_space(volume.catalog) {
+            inner.snapshots.force();
+            if inner.raft.trigger().snapshot().await.is_err() {
+                return;
+            }
+        }
+        // Raft postpones a purge while a follower is being sent those entries. A target that kept moving might never be
+        // reached.
+        if log.cut_before() >= purging
+            && log.cut_before() < covered
+            && let Some(index) = log.sizes(|sizes| {
+                let excess = sizes.total().checked_sub(limit)?;
+                sizes.freeing((excess + limit / 4).min(PURGE_BYTES))
+            })
+        {
+            purging = covered.min(index + 1);
+            if inner.raft.trigger().purge_log(purging - 1).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Whether the catalog has shrunk so much that a new snapshot is worth its cost.
+fn has_oversized_snapshot(volume: &Volume) -> bool {
+    let slack = if volume.room().is_low() { volume.catalog / 64 } else { volume.catalog };
+    volume.snapshot > volume.catalog + slack.max(512 << 10)
+}
+
+/// Checks the snapshot that the node has started with. [`bound_files`] replaces a damaged one.
+pub async fn verify_snapshot(inner: Arc<Inner>) {
+    let snapshots = Arc::clone(&inner.snapshots);
+    if let Err(error) = blocking(move || snapshots.verify()).await {
+        tracing::warn!(%error, "the snapshot could not be checked");
+    }
+}
+
+/// While this node leads, bounds the history and the audit log of all nodes.
+pub async fn bound_records(inner: Arc<Inner>) {
+    let mut applied = inner.shared.applied();
+    let mut retention = Retention::default();
+    loop {
+        next_round(&mut applied, false).await;
+        if !inner.leadership.borrow().is_self {
+            continue;
+        }
+        match remove_excess(&inner, std::mem::take(&mut retention)).await {
+            Ok(updated) => retention = updated,
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove old revisions and audit records; retrying");
+                tokio::time::sleep(IDLE_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn remove_excess(inner: &Inner, mut retention: Retention) -> Result<Retention, StoreError> {
+    let space = inner.space.clone();
+    let prunes_audit = all_prune_audit(inner);
+    let deciding = inner.shared.read_blocking(move |db| {
+        let mut commands = Vec::new();
+        if let Some(revision) = retention.history_cut(db, &space).map_err(query::failed)? {
+            commands.push(v1::Command { kind: Some(Kind::Compact(revision)), prune_audit: 0 });
+        }
+        if prunes_audit && let Some(sequence) = retention.audit_cut(db, &space).map_err(query::failed)? {
+            let checkpoint = audit_log::checkpoint_for(db, sequence).map_err(query::failed)?;
+            let txn = Txn { audit: vec![checkpoint], ..Txn::default() };
+            commands.push(v1::Command { kind: Some(Kind::Txn(txn.into())), prune_audit: sequence });
+        }
+        Ok((retention, commands))
+    });
+    let (retention, commands) = deciding.await?;
+    for command in commands {
+        propose::propose(inner, Command(command.encode_to_vec().into())).await?;
+    }
+    Ok(retention)
+}
+
+/// Whether all nodes prune the audit log on request. A node of an earlier release would keep the records, and could
+/// later prune them by age with a checkpoint that the others lack. A silent node is waited for until space is low.
+fn all_prune_audit(inner: &Inner) -> bool {
+    let membership = inner.membership();
+    let mut others = membership.membership().nodes().filter(|(id, _)| **id != inner.peers.self_id);
+    others.all(|(id, _)| match inner.space.peer(*id) {
+        Some(PeerSpace::Reported(_)) => true,
+        Some(PeerSpace::Silent) => inner.space.is_low(),
+        Some(PeerSpace::Older) | None => false,
+    })
+}
