@@ -1,6 +1,7 @@
 //! The runtime abstraction: tasks ([`spawn`]), blocking work ([`blocking()`]), connections ([`connect`], [`Listener`])
 //! and RPCs ([`with_rpc_faults`]). [`failover`] races the places that can serve a read. [`clock`] keeps a jump of the
 //! wall clock from deleting things.
+//! [`Turns`] shares a number of places fairly between tenants.
 //!
 //! Release builds use plain threads and TCP. With debug assertions, a thread can install a `simulation`, which runs
 //! blocking work inline and routes connections itself. It can also enable known bugs ([`known_bug`]) to prove that they
@@ -17,12 +18,14 @@ mod pending;
 pub mod simulation;
 mod stream;
 mod tasks;
+mod turns;
 
 pub use blocking::blocking;
 pub use calls::with_rpc_faults;
 pub use pending::PendingCalls;
 pub use stream::{Listener, Stream, connect};
 pub use tasks::{BlockingTask, spawn, spawn_blocking};
+pub use turns::{Turn, Turns};
 
 /// Whether a known bug (`simulation::Bug`) is switched on, which only a simulation can do.
 #[cfg(debug_assertions)]
