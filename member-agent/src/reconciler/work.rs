@@ -156,10 +156,8 @@ impl Dispatcher {
                 problem.message
             );
             let retrying = problem.retrying || polling;
-            if let Some(work) = work
-                && let Err(error) = self.core.publish(id, generation, self.failure(id, &work, problem).await).await
-            {
-                tracing::error!(id, error = &error as &dyn std::error::Error, "cannot record the problem");
+            if let Some(work) = work {
+                Box::pin(self.record_failure(id, generation, &work, problem)).await;
             }
             if !retrying {
                 return Outcome::Settled;
@@ -167,6 +165,14 @@ impl Dispatcher {
             if !wait(&mut backoff, &cancel).await {
                 return Outcome::Stopped;
             }
+        }
+    }
+
+    async fn record_failure(&self, id: &str, generation: u64, work: &Work, problem: Problem) {
+        let report = self.failure(id, work, problem).await;
+        let _permit = self.core.failure_permits.take(&work.dataset().namespace).await;
+        if let Err(error) = self.core.publish(id, generation, report).await {
+            tracing::error!(id, error = &error as &dyn std::error::Error, "cannot record the problem");
         }
     }
 

@@ -373,11 +373,12 @@ impl Ledger {
         self.state().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
     }
 
-    /// Returns up to `limit` reports that the hub has not stored, ordered by id. The assignments in `busy` are skipped.
+    /// Returns up to `limit` reports that the hub has not stored. The assignments in `busy` are skipped, and the
+    /// namespaces with the fewest of them come first.
     #[must_use]
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
         let held = self.state();
-        let free = held.unsent().filter(|entry| !busy.contains(&entry.assignment.id));
+        let free = held.unsent_in_turns(limit, busy);
         let reported = free.filter_map(|entry| Some((entry.assignment.id.clone(), entry.last_report.as_deref()?)));
         let unsent = reported.map(|(id, StoredReport { generation, sequence, report })| Unsent {
             id,

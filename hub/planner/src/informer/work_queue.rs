@@ -2,9 +2,10 @@
 //!
 //! Datasets have two priorities. Datasets that an individual event affects come first. Bulk changes that affect
 //! thousands of datasets, and a new leader's initial resync, form a low-priority backlog so that they do not delay
-//! newer requests. Within that backlog, the datasets that will probably need no write come last.
+//! newer requests. Within that backlog, the datasets that will probably need no write come last. At high priority,
+//! namespaces take turns.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use fluvial_model::kinds::{BackupRepository, Cluster, CopyRule, Dataset, Placement, Storage};
@@ -38,6 +39,45 @@ impl RoundRobinQueue {
             self.waiting.remove(&next);
             self.last = Some(next.clone());
             taken.push(next);
+        }
+        taken
+    }
+}
+
+/// A queue of datasets in which the namespaces take turns.
+#[derive(Debug, Default)]
+struct FairQueue {
+    /// The waiting datasets of each namespace. No queue is empty.
+    queues: BTreeMap<String, RoundRobinQueue>,
+    /// The keys of `queues`, in the order of their next turns.
+    turns: VecDeque<String>,
+}
+
+impl FairQueue {
+    fn insert(&mut self, name: DatasetName) -> bool {
+        let queue = self.queues.entry(name.namespace().to_owned()).or_default();
+        if queue.waiting.is_empty() {
+            self.turns.push_back(name.namespace().to_owned());
+        }
+        queue.waiting.insert(name)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.turns.is_empty()
+    }
+
+    fn take(&mut self, max: usize) -> Vec<DatasetName> {
+        let mut taken = Vec::new();
+        while taken.len() < max
+            && let Some(namespace) = self.turns.pop_front()
+            && let Some(queue) = self.queues.get_mut(&namespace)
+        {
+            taken.extend(queue.take(1));
+            if queue.waiting.is_empty() {
+                self.queues.remove(&namespace);
+            } else {
+                self.turns.push_back(namespace);
+            }
         }
         taken
     }
@@ -77,7 +117,7 @@ pub(crate) struct WorkQueue {
     pub(super) operations: BTreeSet<OperationKey>,
     /// The uids of deleted operations, which may still have work assigned.
     pub(super) orphans: BTreeSet<String>,
-    first: RoundRobinQueue,
+    first: FairQueue,
     later: RoundRobinQueue,
     last: RoundRobinQueue,
     /// The backlog's datasets whose next watch event comes from the planner's own write.
@@ -98,7 +138,7 @@ impl WorkQueue {
             QueueItem::Placement(name) => self.placements.insert(name),
             QueueItem::Operation(key) => self.operations.insert(key),
             QueueItem::Repository(name) => self.repositories.insert(name),
-            QueueItem::Dataset(name) => self.first.waiting.insert(name),
+            QueueItem::Dataset(name) => self.first.insert(name),
             QueueItem::Rule(name) => self.rules.insert(name),
             QueueItem::Storage(name) => self.storages.insert(name),
             QueueItem::Cluster(name) => self.clusters.insert(name),
@@ -106,13 +146,16 @@ impl WorkQueue {
     }
     /// Enqueues a dataset at high priority.
     pub(crate) fn dataset(&mut self, name: DatasetName) {
-        self.first.waiting.insert(name);
+        self.first.insert(name);
     }
     /// Enqueues a dataset that was written: at the end of the backlog if the write was the planner's own, and otherwise
     /// at high priority.
     pub(super) fn written_dataset(&mut self, name: DatasetName) {
-        let queue = if self.own_writes.remove(&name) { &mut self.last } else { &mut self.first };
-        queue.waiting.insert(name);
+        if self.own_writes.remove(&name) {
+            self.last.waiting.insert(name);
+        } else {
+            self.first.insert(name);
+        }
     }
     /// Notes that the planner wrote a dataset of the backlog, so that the resulting event waits for the rest of the
     /// backlog.
@@ -130,7 +173,7 @@ impl WorkQueue {
     /// Enqueues datasets, at low priority if there are many.
     pub(crate) fn datasets(&mut self, names: Vec<DatasetName>) {
         if names.len() <= SMALL_BATCH {
-            self.first.waiting.extend(names);
+            names.into_iter().for_each(|name| self.dataset(name));
         } else if !self.has_all_datasets {
             self.later.waiting.extend(names);
         }
@@ -155,7 +198,7 @@ impl WorkQueue {
     }
     /// Whether anything is still queued.
     pub(crate) fn waits(&self) -> bool {
-        let datasets = !self.first.waiting.is_empty() || self.backlog_len() > 0;
+        let datasets = !self.first.is_empty() || self.backlog_len() > 0;
         let others = [&self.storages, &self.clusters, &self.repositories, &self.orphans];
         datasets
             || !self.placements.is_empty()
@@ -181,7 +224,7 @@ impl WorkQueue {
     pub(crate) fn take_datasets(&mut self, max: usize) -> Vec<DatasetName> {
         self.has_all_datasets = false;
         let has_backlog = self.backlog_len() > 0;
-        let takes_backlog = has_backlog && (self.is_turn_of_backlog || self.first.waiting.is_empty());
+        let takes_backlog = has_backlog && (self.is_turn_of_backlog || self.first.is_empty());
         self.is_turn_of_backlog = has_backlog && !takes_backlog;
         if !takes_backlog {
             return self.first.take(max);
@@ -221,6 +264,18 @@ mod tests {
         assert_eq!(turns.take(3), names(&["c", "d", "a"]));
         assert_eq!(turns.take(3), names(&["b"]));
         assert!(turns.take(3).is_empty());
+    }
+
+    #[test]
+    fn a_namespace_with_many_events_does_not_delay_another() {
+        let mut work_queue = WorkQueue::default();
+        (0..5000).for_each(|n| work_queue.dataset(DatasetName::new("busy", &n.to_string())));
+        assert_eq!(work_queue.take_datasets(10).len(), 10);
+        let other = DatasetName::new("other", "one");
+        work_queue.dataset(other.clone());
+        assert!(work_queue.take_datasets(2).contains(&other));
+        assert_eq!(work_queue.take_datasets(5000).len(), 4989);
+        assert!(!work_queue.waits());
     }
 
     #[test]

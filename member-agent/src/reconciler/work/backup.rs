@@ -60,7 +60,7 @@ impl BackupTasks {
         };
         let (meter, started) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {
-            let _permit = self.copies.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.copies.copy_permits.take(&work.dataset.namespace).await;
             save(job, &self.core.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
         };
         let mut saving = Box::pin(saving);
@@ -159,7 +159,7 @@ impl BackupTasks {
         context.gate = Some(self.copies.gate_of_pass(&work.copy, secrets)?);
         context.max_size = work.copy.allowance.as_ref().map(|allowance| allowance.bytes);
         let copy = async {
-            let _permit = self.copies.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.copies.copy_permits.take(&work.copy.dataset.namespace).await;
             Box::pin(restore(job, context)).await.map_err(|error| match error {
                 BackupError::Transfer(error) => self.copies.copy_error(&work.copy, error),
                 error => error.into(),

@@ -22,7 +22,7 @@ impl CopyTasks {
         let (_, sources) = self.sources(work, secrets)?;
         let copied_by = (!work.reads_source()).then(|| (self.journal.clone(), job));
         let baseline = self.core.pulled(comparison.root.as_deref()).await?.map(|root| Baseline { root, copied_by });
-        let _permit = self.core.scan_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
         Ok(Report::Migrate(MigrateReport {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use fluvial_model::manifest::Root;
 use fluvial_model::protocol::report::Report;
+use fluvial_runtime::Turns;
 use fluvial_transfer::{BlockStore, TransferContext};
-use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 
 use super::super::report::WorkError;
@@ -20,8 +20,10 @@ use crate::state::blocks::{self, HubLink};
 use crate::state::ledger::{self, Ledger};
 use crate::state::stores::Stores;
 
-/// Maximum concurrent scans: each is a listing with its database and a few connections.
-const SCANS: usize = 4;
+/// Maximum concurrent scans: each is a listing with its database and a few connections. One namespace gets half.
+const SCANS: usize = 8;
+/// Maximum failures that are being recorded at once. Each occupies a thread while it waits for the ledger.
+const RECORDED_FAILURES: usize = 2;
 /// Minimum interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,13 +55,22 @@ pub(crate) struct Core {
     pub(in crate::reconciler) link: HubLink,
     pub(in crate::reconciler) env: TaskEnvironment,
     /// Limits scans, and the other work that only lists or compares, such as dry runs.
-    pub(super) scan_permits: Semaphore,
+    pub(super) scan_permits: Turns,
+    /// Keeps a thousand assignments that fail together from queueing at the ledger ahead of all other work.
+    pub(super) failure_permits: Turns,
 }
 
 impl Core {
     pub(crate) fn new(stores: Stores, env: TaskEnvironment) -> Self {
         let Stores { ledger, blocks, link, .. } = stores;
-        Self { ledger, blocks, link, env, scan_permits: Semaphore::new(SCANS) }
+        Self {
+            ledger,
+            blocks,
+            link,
+            env,
+            scan_permits: Turns::with_headroom(SCANS),
+            failure_permits: Turns::new(RECORDED_FAILURES),
+        }
     }
 
     /// Stores the latest report of an assignment in the ledger, from which the uplink sends it.

@@ -67,7 +67,7 @@ impl CopyTasks {
         // Writing a description can take long, so it has permits of its own. Otherwise it would hold up scans, and the
         // claims that passes wait for.
         let permits = if work.describe.is_some() { &self.description_permits } else { &self.core.scan_permits };
-        let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = permits.take(&work.dataset.namespace).await;
         if work.checks_removal {
             gate.open(Intent::Remove).await?;
             return Ok(Report::Claim(ClaimReport::default()));

@@ -33,7 +33,7 @@ impl CopyTasks {
     pub(super) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let (keep, base) = (self.kept_by(work, &target, false).await?, self.core.pulled(work.root.as_deref()).await?);
-        let _permit = self.copy_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = self.copy_permits.take(&work.dataset.namespace).await;
         let (sources, _) = self.limited(work, self.sources(work, secrets)?.1).await;
         let (Some(Keep { area, roots }), Some(base), [source]) = (keep, base, &sources[..]) else {
             let message = "an import needs a version, a mirror and one source".to_owned();
@@ -57,7 +57,7 @@ impl CopyTasks {
 
     /// Finds the candidate versions whose files are all in the copy's current version. It reads only manifests.
     async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
-        let _permit = self.core.scan_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let (base, mut covered) = (work.root.parse()?, Vec::new());
         blocks::pull(&self.core.link, &self.core.blocks, base).await?;
         for root in self.core.pulled_all(&work.candidates, false).await? {
@@ -92,7 +92,7 @@ impl CopyTasks {
         // Syncs wait while an area's garbage is collected, so a collection must not queue behind copies. Only
         // maintenance that imports files takes a copy's permit.
         let permits = if imports.is_empty() { &self.core.scan_permits } else { &self.copy_permits };
-        let _permit = permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = permits.take(&work.dataset.namespace).await;
         // An area has no claim of its own, so the gate checks the claim of the copy that the area belongs to.
         let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
         let copy = claim.and_then(|(storage, token)| storage.join(&token.claim.path).ok());

@@ -211,7 +211,7 @@ impl CopyTasks {
             let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
             let mut own_limit = None;
             let admitted = cancel.run_until_cancelled(async {
-                let permit = permits.acquire().await.ok()?;
+                let permit = permits.take(&work.dataset.namespace).await;
                 if job.dry_run || sources.is_empty() {
                     return Some((permit, sources));
                 }

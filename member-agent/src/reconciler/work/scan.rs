@@ -55,7 +55,7 @@ impl ScanTasks {
             failover::check_reachable(&mounts).await?;
         }
         let (found, top_mode) = {
-            let _permit = self.core.scan_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+            let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
             let scan = scan_or_list(&mounts, &self.core.blocks, history, work.leaves_objects, cancel.clone());
             // An error of `top_mode` is held back until the scan has ended, because the scan's error explains more.
             let both = async {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use fluvial_engine::{Engine, NodeCache};
 use fluvial_model::copies::description::FoundCopy;
 use fluvial_model::protocol::report::Problem;
+use fluvial_runtime::Turns;
 use fluvial_transfer::Journal;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
@@ -43,7 +44,7 @@ pub(crate) struct ScanTasks {
 /// Watches or polls sources for changes (`watch.rs`).
 pub(crate) struct WatchTasks {
     pub(super) core: Arc<Core>,
-    pub(super) poll_permits: Semaphore,
+    pub(super) poll_permits: Turns,
 }
 
 /// Fills, monitors and evicts caches (`cache.rs`, `cache_versions.rs`, `engine_cache.rs`, `fluid.rs`), and runs loads
@@ -100,8 +101,8 @@ pub(crate) struct CopyTasks {
     pub(super) connecting: Shared<AbortOnDropHandle<()>>,
     /// The native cache, from which versions are served to other clusters.
     pub(super) cache: Arc<NodeCache>,
-    pub(super) copy_permits: Semaphore,
-    pub(super) description_permits: Semaphore,
+    pub(super) copy_permits: Turns,
+    pub(super) description_permits: Turns,
 }
 
 /// Writes backups, restores them, and maintains their repositories (`backup.rs`).
@@ -197,8 +198,8 @@ impl Dispatcher {
             handler,
             connecting: Shared::default(),
             cache: engine.clone(),
-            copy_permits: Semaphore::new(COPIES),
-            description_permits: Semaphore::new(DESCRIPTIONS),
+            copy_permits: Turns::new(COPIES),
+            description_permits: Turns::new(DESCRIPTIONS),
         });
         let caches = CacheTasks {
             core: core.clone(),
@@ -213,7 +214,7 @@ impl Dispatcher {
         };
         Self {
             scans: ScanTasks { core: core.clone(), journal },
-            watches: WatchTasks { core: core.clone(), poll_permits: Semaphore::new(POLLS) },
+            watches: WatchTasks { core: core.clone(), poll_permits: Turns::new(POLLS) },
             caches,
             engines: EngineTasks { core: core.clone(), workers },
             mounts: MountTasks { core: core.clone(), mounts },

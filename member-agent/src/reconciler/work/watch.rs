@@ -14,9 +14,10 @@ use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::protocol::watch::{Pace, WatchReport};
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::lending::Access;
+use fluvial_runtime::Turns;
 use fluvial_transfer::access::sqs::Queue;
 use fluvial_transfer::hashing::fingerprint::fingerprint;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::report::WorkError;
@@ -69,7 +70,7 @@ impl WatchTasks {
 /// One attempt at an assignment.
 struct Watcher<'a> {
     core: &'a Core,
-    poll_permits: &'a Semaphore,
+    poll_permits: &'a Turns,
     id: &'a str,
     generation: u64,
     work: &'a WatchWork,
@@ -208,7 +209,7 @@ impl Watcher<'_> {
 
     /// Lists the sources and the mirrors as a pass would, and returns a hash of the listings.
     async fn fingerprint(&self) -> Result<String, WorkError> {
-        let _permit = self.poll_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
+        let _permit = self.poll_permits.take(&self.work.dataset.namespace).await;
         let mut hashes = Vec::new();
         for source in self
             .core

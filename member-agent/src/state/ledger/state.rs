@@ -2,7 +2,7 @@
 //!
 //! Pure: each write produces a list of [`Change`]s, which are persisted first and then applied here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -118,6 +118,25 @@ impl LedgerState {
     /// Entries whose latest report the hub has not stored.
     pub(super) fn unsent(&self) -> impl Iterator<Item = &Entry> {
         self.unsent.iter().filter_map(|id| self.entries.get(id))
+    }
+
+    /// The next entries to report, apart from those in `busy`. The ids that begin with the same kind of work and
+    /// namespace form a queue, and the queues take turns.
+    pub(super) fn unsent_in_turns(&self, limit: usize, busy: &HashSet<String>) -> impl Iterator<Item = &Entry> {
+        let mut ranked = Vec::new();
+        let mut next = self.unsent.first();
+        // This many queues include `limit` that have nothing in flight.
+        for _ in 0..limit.saturating_add(busy.len()) {
+            let Some(first) = next else { break };
+            let prefix: String = first.split_inclusive('/').take(2).collect();
+            let end = format!("{prefix}{}", char::MAX);
+            let in_flight = busy.iter().filter(|id| id.starts_with(&prefix)).count();
+            let queue = self.unsent.range::<String, _>(first..&end).filter(|id| !busy.contains(*id));
+            ranked.extend((in_flight..).zip(queue).take(limit));
+            next = self.unsent.range(end..).next();
+        }
+        ranked.sort_unstable();
+        ranked.into_iter().filter_map(|(_, id)| self.entries.get(id))
     }
 
     /// Returns the changes after the cursor `sequence` (0 for all).

@@ -204,6 +204,22 @@ fn ledger_files_are_owner_only() {
 }
 
 #[test]
+fn namespaces_take_turns_at_sending_reports() {
+    let (_dir, ledger) = open();
+    for (namespace, name) in [("a", "1"), ("a", "2"), ("a", "3"), ("a-b", "1"), ("z", "1")] {
+        let mut assignment = scan(name, 1, 1);
+        let Work::Scan(work) = &mut assignment.work else { unreachable!() };
+        work.dataset.namespace = namespace.into();
+        assignment.id = assignment.work.id();
+        ledger.assign(&assignment, true).unwrap();
+        ledger.report(&assignment.id, 1, &last_report("failed")).unwrap();
+    }
+    let in_flight = HashSet::from(["scan/a/1/1".to_owned()]);
+    let next: Vec<String> = ledger.unsent(3, &in_flight).into_iter().map(|unsent| unsent.id).collect();
+    assert_eq!(next, ["scan/a-b/1/1", "scan/z/1/1", "scan/a/2/1"]);
+}
+
+#[test]
 fn report_stays_unsent_until_its_sequence_is_stored() {
     let (_dir, ledger) = open();
     let a = scan("a", 1, 1);
