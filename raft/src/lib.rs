@@ -51,7 +51,7 @@ mod retention;
 mod schema;
 mod seed;
 mod server;
-mod shutdown_checksum;
+pub mod shutdown_checksum;
 #[cfg(debug_assertions)]
 pub mod simulation;
 #[cfg(debug_assertions)]

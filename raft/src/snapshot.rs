@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use fluvial_checksums::Checksum;
 use openraft::storage::RaftSnapshotBuilder;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
@@ -34,13 +35,6 @@ const MAX_SPARE_BYTES: u64 = 32 << 20;
 const BUSY: std::time::Duration = std::time::Duration::from_secs(1);
 /// The buffer size for copying a snapshot.
 const CHUNK: usize = 256 << 10;
-
-/// The length and CRC-32C of a file's contents. The shutdown checksum is stored in this form.
-#[derive(Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Checksum {
-    pub bytes: u64,
-    pub crc32c: u32,
-}
 
 /// Copies `from` into `to` and verifies the checksum.
 pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {

@@ -34,6 +34,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &[],
         why: "the runtime abstraction sits between the other crates and the operating system",
     },
+    AllowedDependencies { from: "fluvial-checksums", to: &[], why: "hubs and agents both check their own files" },
     AllowedDependencies {
         from: "fluvial-certs",
         to: &["fluvial-runtime"],
@@ -61,7 +62,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-raft",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime"],
+        to: &["fluvial-checksums", "fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the store holds bytes, and must not depend on the model or the hub",
     },
     AllowedDependencies {
@@ -71,7 +72,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-transfer",
-        to: &["fluvial-base", "fluvial-proto", "fluvial-runtime"],
+        to: &["fluvial-checksums", "fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
@@ -102,6 +103,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-member-agent",
         to: &[
+            "fluvial-checksums",
             "fluvial-diagnostics",
             "fluvial-model",
             "fluvial-proto",
@@ -148,6 +150,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-hub-fleet",
         to: &[
+            "fluvial-checksums",
             "fluvial-diagnostics",
             "fluvial-hub-core",
             "fluvial-model",
