@@ -422,7 +422,7 @@ impl Components {
         tasks.spawn(lead(objects.clone(), clock.clone()));
         tasks.spawn(run_maintenance(blocks, objects.clone()));
         if options.indexes_files {
-            tasks.spawn(run_indexer(files));
+            tasks.set.spawn(run_indexer(files, cancel.clone().cancelled_owned().boxed()));
         }
         if record.first {
             tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());

@@ -13,7 +13,7 @@
 //! | `replica/` | with etcd, replaces `store/`: the catalog replicated from etcd |
 //! | `kubeconfigs` | the paths of the administrator's kubeconfigs that `fluvial hub run` renews |
 //! | `blocks/` | manifest blocks |
-//! | `files.db` | the index of the files in the manifests; rebuilt if it is missing |
+//! | `files.db`, `files.seal` | the index of the files in the manifests, and its shutdown checksum |
 //!
 //! Invariant: secret files are readable only by their owner.
 

@@ -16,7 +16,7 @@ pub static AGENT_ENTRIES: LazyLock<Vec<String>> = LazyLock::new(|| {
 static HUB_ENTRIES: LazyLock<Vec<String>> = LazyLock::new(|| {
     entries(
         "blocks ca-key.pem ca.pem cert.pem data.key files.db hub.json key.pem keys kubeconfig kubeconfigs replica store \
-         store.made",
+         files.seal store.made",
     )
 });
 /// The directories of a cache tier, which only their owner can enter.

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -56,6 +56,8 @@ pub struct FileIndex {
     pub(super) position: Mutex<Option<(PathBuf, Revision)>>,
     /// Set when a query finds the index corrupt, so that the indexer rebuilds it.
     pub(super) is_damaged: AtomicBool,
+    /// Set once the file has matched its shutdown checksum, or has been replaced. Until then, no query reads it.
+    pub(super) is_verified: AtomicBool,
 }
 
 impl FileIndex {
@@ -66,7 +68,14 @@ impl FileIndex {
         source: Arc<dyn CatalogSource>,
         block: impl Fn(&BlockHash) -> Option<Bytes> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Arc::new(Self { path, source, block: Box::new(block), position: Mutex::default(), is_damaged: false.into() })
+        Arc::new(Self {
+            path,
+            source,
+            block: Box::new(block),
+            position: Mutex::default(),
+            is_damaged: false.into(),
+            is_verified: false.into(),
+        })
     }
 
     pub(super) fn revision_in(&self, catalog: &Path) -> Option<Revision> {
@@ -139,6 +148,9 @@ pub(super) struct IndexReader(Connection);
 
 impl IndexReader {
     pub fn open(index: &FileIndex, deadline: Deadline) -> rusqlite::Result<Option<Self>> {
+        if !index.is_verified.load(Ordering::Acquire) {
+            return Ok(None);
+        }
         let mut db = database::open_reader(&index.path, BUSY)?;
         db.progress_handler(STEPS, Some(move || deadline.has_passed()))?;
         db.execute_batch("BEGIN")?;

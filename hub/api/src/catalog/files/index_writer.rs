@@ -25,8 +25,8 @@ const IS_UNUSED: &str =
 pub(super) enum IndexError {
     #[error(transparent)]
     Database(#[from] rusqlite::Error),
-    #[error("removing the old index")]
-    Remove(#[from] std::io::Error),
+    #[error("using the file of the index")]
+    File(#[from] std::io::Error),
     #[error("it has format {0}, and this release writes format {FORMAT}")]
     Format(i64),
     #[error("the hub is stopping")]

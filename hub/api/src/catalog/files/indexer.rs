@@ -2,13 +2,16 @@
 //!
 //! The indexer follows the store's history in the background, so it never delays a write. A pass indexes only the
 //! newest version of each changed dataset, so no backlog builds up when versions arrive faster than they are indexed.
+//!
+//! Invariant: an index from an earlier run is used only if it matches the checksum that was written at shutdown.
 
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use fluvial_raft::CatalogReader;
+use fluvial_raft::{CatalogReader, shutdown_checksum};
 use futures::future::BoxFuture;
 use rusqlite::Connection;
 
@@ -23,6 +26,8 @@ const RETRY: Duration = Duration::from_secs(30);
 /// After a slow attempt to index versions whose blocks are missing, the pause is this many times the attempt's
 /// duration.
 const PAUSE_FACTOR: u32 = 20;
+/// How long a shutdown waits for the running pass, and then for the checksum.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Ends the running pass when the task is dropped.
 #[derive(Default)]
@@ -34,23 +39,39 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// Keeps the index up to date until the returned future is dropped.
-pub fn run_indexer(index: Arc<FileIndex>) -> BoxFuture<'static, ()> {
+/// Keeps the index up to date until `shutdown` completes, and then writes its checksum.
+pub fn run_indexer(index: Arc<FileIndex>, mut shutdown: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (stop, mut indexer) = (StopOnDrop::default(), Indexer::new(index));
-        loop {
-            tokio::time::sleep(INTERVAL).await;
+        let stop = StopOnDrop::default();
+        let mut indexer = Indexer::new(index);
+        let mut pause = INTERVAL;
+        while tokio::time::timeout(pause, &mut shutdown).await.is_err() {
             let stopped = Arc::clone(&stop.0);
-            let pass = fluvial_runtime::spawn_blocking(move || (indexer.pass(&stopped), indexer));
-            let Ok((outcome, returned)) = pass.await else { return };
+            let mut pass = pin!(fluvial_runtime::spawn_blocking(move || (indexer.pass(&stopped), indexer)));
+            let ended = tokio::select! {
+                ended = &mut pass => ended,
+                () = &mut shutdown => {
+                    stop.0.store(true, Ordering::Relaxed);
+                    let Ok(ended) = tokio::time::timeout(STOP_TIMEOUT, pass).await else { return };
+                    ended
+                }
+            };
+            let Ok((outcome, returned)) = ended else { return };
             indexer = returned;
+            if stop.0.load(Ordering::Relaxed) {
+                break;
+            }
+            pause = if outcome.is_ok() { INTERVAL } else { RETRY };
             if let Err(error) = outcome {
                 tracing::warn!(
                     error = &error as &dyn std::error::Error,
                     "cannot update the file index; searches read manifests meanwhile"
                 );
-                tokio::time::sleep(RETRY).await;
             }
+        }
+        let closing = fluvial_runtime::spawn_blocking(move || indexer.close());
+        if let Ok(Ok(Err(error))) = tokio::time::timeout(STOP_TIMEOUT, closing).await {
+            tracing::info!(%error, "the file index was not closed cleanly: it will be rebuilt");
         }
     })
 }
@@ -68,7 +89,7 @@ impl Indexer {
 
     /// Brings the index up to date with the catalog. Rebuilds an index that is damaged or has another format.
     pub fn pass(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
-        if !self.index.is_damaged.swap(false, Ordering::Relaxed) && self.index.path.exists() {
+        if !self.index.is_damaged.swap(false, Ordering::Relaxed) && self.index.path.exists() && self.verify() {
             match self.update(stopped) {
                 Err(IndexError::Format(_)) => {}
                 Err(IndexError::Database(error)) if is_damage(&error) => {
@@ -87,7 +108,33 @@ impl Indexer {
                 _ => {}
             }
         }
+        self.index.is_verified.store(true, Ordering::Release);
         self.update(stopped)
+    }
+
+    /// Whether the file may be used. The first call compares it with its shutdown checksum.
+    fn verify(&self) -> bool {
+        let path = &self.index.path;
+        let is_intact =
+            self.index.is_verified.load(Ordering::Acquire) || shutdown_checksum::open(path).unwrap_or(false);
+        if !is_intact {
+            tracing::warn!("{} is damaged or was not closed cleanly, and will be rebuilt", path.display());
+        }
+        self.index.is_verified.store(is_intact, Ordering::Release);
+        is_intact
+    }
+
+    /// Writes the shutdown checksum. A file that this run has not used keeps the checksum that it has.
+    fn close(mut self) -> Result<(), IndexError> {
+        if !self.index.is_verified.load(Ordering::Acquire) || self.index.is_damaged.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let db = self.db.take().map_or_else(|| index_writer::open(&self.index), Ok)?;
+        let has_readers: bool = db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))?;
+        if !has_readers {
+            shutdown_checksum::write_checksum(&self.index.path)?;
+        }
+        Ok(())
     }
 
     fn update(&mut self, stopped: &AtomicBool) -> Result<(), IndexError> {
