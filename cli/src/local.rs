@@ -485,7 +485,11 @@ fn hubs_ip(hubs: &[RunningHub]) -> IpAddr {
 
 async fn ready(hubs: &[RunningHub]) -> Result<()> {
     for hub in hubs {
-        ensure!(hub.ready(HUBS_READY).await, "hub {} did not answer within {HUBS_READY:?}", hub.record().node_id);
+        let is_ready = tokio::select! {
+            is_ready = hub.ready(HUBS_READY) => is_ready,
+            failure = hub.failed() => anyhow::bail!("hub {} had to stop: {failure}", hub.record().node_id),
+        };
+        ensure!(is_ready, "hub {} did not answer within {HUBS_READY:?}", hub.record().node_id);
     }
     Ok(())
 }

@@ -159,6 +159,7 @@ pub struct Hub;
 /// A running hub. Dropping it without a shutdown aborts its work.
 pub struct RunningHub {
     record: HubRecord,
+    keys: Arc<Keys>,
     store: HubStore,
     objects: Objects,
     liveness: Arc<Liveness>,
@@ -407,7 +408,8 @@ impl Components {
             tasks.spawn(fluvial_hub_sql::postgres::serve(listener, dialler.credentials.clone(), postgres));
         }
         tasks.spawn(revocations.run());
-        tasks.spawn(rights.clone().run(objects.store.clone()));
+        // No user is served before the rights are loaded, so a hub with a wrong key acknowledges nothing.
+        tasks.spawn(after_key_check(keys.clone(), rights.clone().run(objects.store.clone())));
         tasks.spawn(namespaces.run(objects.store.clone()));
         tasks.spawn(hook_task);
         tasks.spawn(audit.clone().run());
@@ -417,7 +419,14 @@ impl Components {
         tasks.spawn(forward_heartbeats(liveness.clone(), peers.clone()));
         tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()).boxed());
         tasks.spawn(certificate.clone().run_renewal());
-        let follower = Follower { own: record.node_id, keys, objects: objects.clone(), peers, certificate };
+        let follower = Follower {
+            own: record.node_id,
+            cluster: record.cluster_id.clone(),
+            keys: keys.clone(),
+            objects: objects.clone(),
+            peers,
+            certificate,
+        };
         tasks.spawn(follower.run());
         tasks.spawn(lead(objects.clone(), clock.clone()));
         tasks.spawn(run_maintenance(blocks, objects.clone()));
@@ -447,6 +456,7 @@ impl Components {
         tracing::info!(id = record.node_id, address = %server.address(), "hub started");
         RunningHub {
             record,
+            keys,
             store,
             objects,
             liveness,
@@ -472,6 +482,14 @@ impl Tasks {
         let cancelled = self.cancel.clone().run_until_cancelled_owned(task);
         self.set.spawn(cancelled.map(drop).boxed());
     }
+}
+
+/// Runs `task` once the hub may use its Secret encryption key.
+fn after_key_check(keys: Arc<Keys>, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        keys.accepted().await;
+        task.await;
+    })
 }
 
 /// Binds the port, retrying while a just-killed hub may still hold it.

@@ -3,6 +3,7 @@
 
 pub mod cluster_profiles;
 pub mod enrolment;
+pub mod key_check;
 pub mod kueue;
 pub mod liveness;
 pub mod metrics;

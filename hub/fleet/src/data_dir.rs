@@ -35,6 +35,10 @@ use zeroize::Zeroizing;
 /// The data directory's format version, stored in `hub.json`. A directory without a version has the same layout.
 pub const FORMAT: u32 = 1;
 
+/// The remedy for a damaged file that is the same on all hubs.
+pub(crate) const COPY_SHARED_FILE: &str =
+    "copy this file from another hub or a backup, or restore a snapshot (`fluvial hub snapshot restore`)";
+
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
@@ -188,6 +192,12 @@ impl DataDirectory {
     #[must_use]
     pub fn file_index(&self) -> PathBuf {
         self.file("files.db")
+    }
+
+    /// Where the Secret encryption key is kept.
+    #[must_use]
+    pub fn data_key_file(&self) -> PathBuf {
+        self.file("data.key")
     }
 
     /// Where blocks are kept.
@@ -359,7 +369,7 @@ impl DataDirectory {
     /// # Errors
     /// If it is missing or corrupt.
     pub fn data_key(&self) -> Result<DataKey, DataDirError> {
-        let path = self.file("data.key");
+        let path = self.data_key_file();
         let text = files::read_secret(&path)?;
         read_data_key(&text).ok_or(DataDirError::DataKey { path })
     }
@@ -369,7 +379,7 @@ impl DataDirectory {
     /// # Errors
     /// If the write fails.
     pub fn write_data_key(&self, key: &DataKey) -> Result<(), DataDirError> {
-        Ok(files::write_secret(&self.file("data.key"), &data_key_text(key))?)
+        Ok(files::write_secret(&self.data_key_file(), &data_key_text(key))?)
     }
 
     /// Reads the hub's certificate and key.

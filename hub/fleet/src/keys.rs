@@ -6,15 +6,16 @@
 //! keys it holds and uses. The leader advances the rotation and re-encrypts Secrets ([`leader`]).
 //!
 //! Invariants: a key is on disk before it is used, and is deleted only after a linearizable read shows that no rotation
-//! needs it.
+//! needs it. A hub serves no user before it has compared its Secret encryption key with the fleet's ([`check`]).
 //!
 //! Deliberately absent: the private keys of users and agents.
 
+mod check;
 pub mod follower;
 pub mod leader;
 pub mod own_certificate;
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use fluvial_certs::{Authority, SpkiPin, TrustDomain};
 use fluvial_hub_core::audit::AuditAction;
@@ -30,12 +31,20 @@ use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
 
-use crate::data_dir::{DataDirError, DataDirectory, data_key_text, read_data_key};
+use crate::data_dir::{COPY_SHARED_FILE, DataDirError, DataDirectory, data_key_text, read_data_key};
 
 /// Store prefix of all key rotation state.
 pub const KEYS: &str = "/system/keys/";
 /// Store prefix of the hubs' key reports.
 pub const KEY_REPORTS: &str = "/system/keys/held/";
+/// Store prefix of the id of the Secret encryption key.
+pub const KEY_IDS: &str = "/system/keys/ids/";
+
+/// Store key of the id of the Secret encryption key, for the fleet with this cluster id.
+#[must_use]
+pub fn key_id_key(cluster: &str) -> String {
+    format!("{KEY_IDS}{cluster}")
+}
 
 /// Store key of a rotation, as JSON of [`Rotation`].
 #[must_use]
@@ -62,6 +71,10 @@ pub enum KeyError {
     KeyUnavailable { key: SharedKey, id: String },
     #[error("the stored {key} key {id} is invalid")]
     Damaged { key: SharedKey, id: String },
+    #[error("this hub's data.key is not known to be the fleet's key")]
+    Unchecked,
+    #[error("too few hubs have confirmed this hub's data.key: start the other hubs, or compare their files")]
+    Disputed,
     #[error("the hub's certificate")]
     Certificate(#[source] Box<crate::error::RunError>),
     #[error("writing JSON")]
@@ -77,15 +90,42 @@ pub struct Trust {
     pub certificates: Arc<str>,
 }
 
+/// Whether a hub's Secret encryption key is the fleet's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyStatus {
+    Unchecked,
+    /// The evidence so far speaks for the key.
+    Plausible,
+    /// The store names the key.
+    Confirmed,
+    /// The hub must stop, with this message.
+    Refused(String),
+}
+
+impl KeyStatus {
+    /// Whether the hub may encrypt with the key, and pass it on.
+    #[must_use]
+    pub fn is_usable(&self) -> bool {
+        matches!(self, Self::Plausible | Self::Confirmed)
+    }
+}
+
 /// The active shared keys.
-#[derive(Debug)]
 pub struct Keys {
     data_dir: DataDirectory,
     trust: watch::Sender<Trust>,
     vault: Arc<Vault>,
+    data_key: RwLock<DataKey>,
+    status: watch::Sender<KeyStatus>,
     trust_domain: TrustDomain,
     /// Held while the key files on disk are changed.
     disk_lock: Mutex<()>,
+}
+
+impl std::fmt::Debug for Keys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Keys").field("data_dir", &self.data_dir).finish_non_exhaustive()
+    }
 }
 
 impl Keys {
@@ -97,6 +137,13 @@ impl Keys {
         let issuing = Arc::new(data_dir.authority()?);
         let trust_domain = issuing.trust_domain().clone();
         let trust = Trust { issuing, certificates: data_dir.certificates()?.into() };
+        for key in SharedKey::ALL {
+            for id in data_dir.stored_key_ids(key)? {
+                if !data_dir.stored_key(key, &id)?.is_some_and(|secret| is_of(key, &id, &secret)) {
+                    tracing::warn!("keys/{key}-{id} is damaged; if no other hub has it, copy it from a backup");
+                }
+            }
+        }
         // During a rotation, Secrets can be encrypted with either key.
         let (active, mut others) = (data_dir.data_key()?, Vec::new());
         for id in data_dir.stored_key_ids(SharedKey::Secrets)? {
@@ -104,7 +151,15 @@ impl Keys {
         }
         let vault = Arc::new(Vault::new(&active));
         vault.replace(&active, &others);
-        Ok(Self { trust: watch::channel(trust).0, vault, trust_domain, disk_lock: Mutex::default(), data_dir })
+        Ok(Self {
+            trust: watch::channel(trust).0,
+            vault,
+            data_key: RwLock::new(active),
+            status: watch::Sender::new(KeyStatus::Unchecked),
+            trust_domain,
+            disk_lock: Mutex::default(),
+            data_dir,
+        })
     }
 
     /// The fleet's domain, which no rotation changes.
@@ -132,19 +187,65 @@ impl Keys {
     }
 
     /// The active Secret encryption key.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    pub fn data_key(&self) -> Result<DataKey, DataDirError> {
-        self.data_dir.data_key()
+    #[must_use]
+    pub fn data_key(&self) -> DataKey {
+        self.data_key.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The id of the key in use.
-    pub fn in_use(&self, key: SharedKey) -> Result<String, DataDirError> {
-        Ok(match key {
+    #[must_use]
+    pub fn in_use(&self, key: SharedKey) -> String {
+        match key {
             SharedKey::Authority => self.trust.borrow().issuing.spki_pin().to_hex(),
-            SharedKey::Secrets => key_id(&self.data_dir.data_key()?),
-        })
+            SharedKey::Secrets => key_id(&self.data_key()),
+        }
+    }
+
+    /// Whether the Secret encryption key is the fleet's.
+    #[must_use]
+    pub fn status(&self) -> KeyStatus {
+        self.status.borrow().clone()
+    }
+
+    /// Waits until the hub may use its Secret encryption key.
+    pub async fn accepted(&self) {
+        // This cannot fail, because `self` holds the sender.
+        let _ = self.status.subscribe().wait_for(KeyStatus::is_usable).await;
+    }
+
+    /// Waits until the Secret encryption key turns out not to be the fleet's, and returns the message for the operator.
+    pub async fn refused(&self) -> String {
+        let mut changes = self.status.subscribe();
+        loop {
+            if let KeyStatus::Refused(message) = self.status() {
+                return message;
+            }
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Notes that the key in memory is the fleet's, and repairs its file if that has changed since it was read.
+    fn confirm(&self) -> Result<(), KeyError> {
+        self.status.send_replace(KeyStatus::Confirmed);
+        let key = self.data_key();
+        if !self.data_dir.data_key().is_ok_and(|on_disk| on_disk == key) {
+            self.data_dir.write_data_key(&key)?;
+            tracing::warn!("{} was damaged, and has been written again", self.data_dir.data_key_file().display());
+        }
+        Ok(())
+    }
+
+    fn refuse(&self, evidence: &str) -> KeyError {
+        let file = self.data_dir.data_key_file();
+        let own = self.in_use(SharedKey::Secrets);
+        let message = format!("{} holds the key {own}, but {evidence}; {COPY_SHARED_FILE}", file.display());
+        self.status.send_replace(KeyStatus::Refused(message));
+        KeyError::Unchecked
+    }
+
+    /// Reads a key from `keys/`. A damaged key counts as missing, so that it is fetched again.
+    fn stored_key(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
+        Ok(self.data_dir.stored_key(key, id)?.filter(|secret| is_of(key, id, secret)))
     }
 
     /// The key with this id, if held locally, encoded for transfer between hubs.
@@ -152,12 +253,12 @@ impl Keys {
     /// # Errors
     /// If it cannot be read.
     pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
-        if self.in_use(key)? != id {
-            return self.data_dir.stored_key(key, id);
+        if self.in_use(key) != id {
+            return self.stored_key(key, id);
         }
         Ok(Some(match key {
             SharedKey::Authority => self.trust.borrow().issuing.key_pem(),
-            SharedKey::Secrets => data_key_text(&self.data_dir.data_key()?),
+            SharedKey::Secrets => data_key_text(&self.data_key()),
         }))
     }
 
@@ -172,7 +273,7 @@ impl Keys {
             return Err(ApiError::NotNow { message: format!("the {key} key is already being rotated") });
         }
         let now = clock.now();
-        let former = self.in_use(key).map_err(internal)?;
+        let former = self.in_use(key);
         let (next, secret, certificates) = match key {
             SharedKey::Authority => {
                 let issuing = self.trust().issuing;

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_certs::tls::{ALPN_H2, ALPN_SPLICE};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_model::fleet::key_check::PeerAnswers;
 use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::manifest::BlockHash;
 use fluvial_proto::clients::HubServiceClient;
@@ -298,6 +299,25 @@ impl Peers {
             }
         }
         None
+    }
+
+    /// Asks all other hubs whether they hold the key with this id.
+    pub async fn who_has_key(&self, key: SharedKey, id: &str) -> PeerAnswers {
+        let mut calls = Vec::new();
+        for hub in self.others() {
+            let Ok(mut client) = self.client(&hub) else { continue };
+            let request = v1::SharedKeyRequest { key: key.as_str().to_owned(), id: id.to_owned() };
+            calls.push(async move { (hub.voter, tokio::time::timeout(SHORT, client.get_shared_key(request)).await) });
+        }
+        let mut answers = PeerAnswers::default();
+        for (is_voter, answer) in futures::future::join_all(calls).await {
+            match answer {
+                Ok(Ok(_)) => answers.same += 1,
+                Ok(Err(status)) if status.code() == tonic::Code::NotFound => answers.different += 1,
+                _ => answers.silent += usize::from(is_voter),
+            }
+        }
+        answers
     }
 
     /// Forwards a request to the agent of `cluster` through the hub that holds the agent's session. Returns `None` if

@@ -114,9 +114,10 @@ impl RunningHub {
                 if let Some(failure) = self.store.failure() {
                     return failure;
                 }
-                if failures.changed().await.is_err() {
-                    // The store was shut down and can no longer fail.
-                    std::future::pending::<()>().await;
+                tokio::select! {
+                    // After an error, the store has been shut down and can no longer fail.
+                    Ok(()) = failures.changed() => {}
+                    reason = self.keys.refused() => return Failure { kind: FailureKind::Broken, reason },
                 }
             }
         }

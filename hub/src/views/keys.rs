@@ -57,7 +57,7 @@ pub(super) async fn show(State(state): State<ViewsState>) -> Result<Response, Ap
 
 async fn described(state: &ViewsState, key: SharedKey) -> Result<Value, ApiError> {
     let Some(progress) = leader::rotation_status(&state.objects, key, state.issuer.clock.now()).await? else {
-        let id = state.issuer.keys.in_use(key).map_err(|error| internal(&error))?;
+        let id = state.issuer.keys.in_use(key);
         return Ok(json!({ "phase": "Steady", "inUse": id }));
     };
     let waiting = match progress.step {

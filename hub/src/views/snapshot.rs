@@ -73,7 +73,7 @@ fn refused(error: SaveError) -> ApiError {
     match error {
         SaveError::Busy => ApiError::TooManyRequests { message: error.to_string() },
         SaveError::Store(source) => source.into(),
-        error @ (SaveError::Write(_) | SaveError::Keys(_) | SaveError::Vault(_)) => {
+        error @ (SaveError::Write(_) | SaveError::Vault(_)) => {
             ApiError::Internal { message: fluvial_model::causes::chain(&error) }
         }
     }

@@ -316,7 +316,10 @@ impl Joins {
             }
             Admitted::Hub { id, address } => {
                 response.certificate = self.issuer.issue(csr, &identity, Some(&address), origin).await?;
-                let data_key = self.issuer.keys.data_key().map_err(unavailable)?;
+                if !self.issuer.keys.status().is_usable() {
+                    return Err(Status::unavailable("this hub has not compared its key with the fleet's yet"));
+                }
+                let data_key = self.issuer.keys.data_key();
                 response.hub = Some(v1::HubGrant {
                     node_id: id,
                     ca_key: trust.issuing.key_pem().expose_secret().to_owned(),

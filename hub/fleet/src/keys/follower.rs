@@ -3,19 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use fluvial_certs::Authority;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::vault::DataKey;
+use fluvial_model::backoff::Backoff;
 use fluvial_model::fleet::rotation::{HubKeyState, Rotation, SharedKey};
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use secrecy::SecretString;
 
-use super::{KEYS, KeyError, Keys, Trust, is_of, key_report_key, stored};
+use super::check::KeyCheck;
+use super::{KEYS, KeyError, KeyStatus, Keys, Trust, is_of, key_report_key, stored};
 use crate::data_dir::read_data_key;
 use crate::keys::own_certificate::OwnCertificate;
 use crate::peers::Peers;
@@ -24,10 +26,14 @@ use crate::peers::Peers;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_millis(500);
+/// The same while the hub waits for its store at startup. It is short because no user is served meanwhile.
+const STARTUP_RETRY: Duration = Duration::from_millis(50);
 
 /// Applies key rotations on one hub.
 pub struct Follower {
     pub own: u64,
+    /// The fleet's cluster id.
+    pub cluster: String,
     pub keys: Arc<Keys>,
     pub objects: Objects,
     pub peers: Arc<Peers>,
@@ -41,14 +47,22 @@ impl fmt::Debug for Follower {
 }
 
 impl Follower {
-    /// Follows key rotations. Never returns.
+    /// Checks the hub's key and follows key rotations. Returns only if the key is not the fleet's.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            loop {
-                if let Err(error) = self.follow().await {
-                    tracing::debug!(error = &error as &dyn std::error::Error, "the key rotation watch failed");
-                }
-                tokio::time::sleep(RETRY).await;
+            let mut disputes = Backoff::new(RETRY, POLL_INTERVAL);
+            while let Err(error) = self.follow().await {
+                tracing::debug!(error = &error as &dyn std::error::Error, "the key rotation watch failed");
+                let pause = match (&error, self.keys.status()) {
+                    (_, KeyStatus::Refused(_)) => return,
+                    (KeyError::Disputed, _) => {
+                        tracing::warn!("{error}");
+                        disputes.next_delay()
+                    }
+                    (_, KeyStatus::Unchecked) => STARTUP_RETRY,
+                    _ => RETRY,
+                };
+                tokio::time::sleep(pause).await;
             }
         })
     }
@@ -65,6 +79,8 @@ impl Follower {
 
     async fn reconcile_once(&self) -> Result<(), KeyError> {
         let _guard = self.keys.disk_lock.lock().await;
+        let check = KeyCheck { cluster: &self.cluster, keys: &self.keys, objects: &self.objects, peers: &self.peers };
+        check.run().await?;
         let mut holdings = BTreeMap::new();
         for key in SharedKey::ALL {
             match stored(&self.objects, key).await? {
@@ -95,7 +111,7 @@ impl Follower {
                     tracing::info!("the previous CA is no longer trusted");
                 }
             }
-            SharedKey::Secrets => self.keys.vault.replace(&data_dir.data_key()?, []),
+            SharedKey::Secrets => self.keys.vault.replace(&self.keys.data_key(), []),
         }
         Ok(data_dir.forget_keys(key, &[])?)
     }
@@ -127,7 +143,7 @@ impl Follower {
     /// Saves a key locally, fetching it from a peer if needed. Returns whether it is available.
     async fn get(&self, key: SharedKey, id: &str) -> Result<bool, KeyError> {
         let data_dir = &self.keys.data_dir;
-        if data_dir.stored_key(key, id)?.is_some() {
+        if self.keys.stored_key(key, id)?.is_some() {
             return Ok(true);
         }
         let here = self.keys.secret(key, id)?;
@@ -142,7 +158,7 @@ impl Follower {
 
     fn kept(&self, key: SharedKey, id: &str) -> Result<SecretString, KeyError> {
         let damaged = || KeyError::Damaged { key, id: id.to_owned() };
-        self.keys.data_dir.stored_key(key, id)?.ok_or_else(damaged)
+        self.keys.stored_key(key, id)?.ok_or_else(damaged)
     }
 
     fn trust(&self, rotation: &Rotation) -> Result<(), KeyError> {
@@ -169,8 +185,9 @@ impl Follower {
         };
         let in_use = read(rotation.in_use())?;
         let other = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
-        if self.keys.data_dir.data_key()? != in_use {
+        if self.keys.data_key() != in_use {
             self.keys.data_dir.write_data_key(&in_use)?;
+            self.keys.data_key.write().unwrap_or_else(PoisonError::into_inner).clone_from(&in_use);
         }
         self.keys.vault.replace(&in_use, read(other).ok().as_ref());
         Ok(())

@@ -28,6 +28,7 @@ use fluvial_certs::Authority;
 use fluvial_certs::authority::LEAF_LIFETIME;
 use fluvial_hub_core::clock::{Clock as _, SystemClock, fresh_uid};
 use fluvial_hub_core::revocations::{HUBS_BELOW, hubs_below};
+use fluvial_hub_core::vault::key_id;
 use fluvial_model::catalog::PROJECTION;
 use fluvial_model::fleet::restored;
 use fluvial_model::fleet::rotation::{Phase, Rotation, SharedKey};
@@ -52,7 +53,7 @@ use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::hub_registry::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
 use crate::keys::own_certificate;
-use crate::keys::{KEY_REPORTS, rotation_key};
+use crate::keys::{KEY_IDS, KEY_REPORTS, key_id_key, rotation_key};
 use crate::recovery::{RECOVERY_KEY, Recovery};
 use crate::sessions::EPOCH_KEY;
 
@@ -184,6 +185,7 @@ impl Restoring {
         let data_key = data_key.map_err(|_| SnapshotError::damaged("its data key has the wrong length"))?;
         self.data_dir.write_authority(&authority, &keys.ca).map_err(RunError::DataDirectory)?;
         self.data_dir.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
+        self.seeding.put(&key_id_key(&self.cluster), key_id(&data_key).as_bytes())?;
         let blocks = Blocks::open(&self.data_dir.blocks())?;
         while let Some(record) = reader.record()? {
             match record {
@@ -209,6 +211,7 @@ impl Restoring {
         let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
             || key.starts_with(HUBS)
             || key.starts_with(KEY_REPORTS)
+|| key.starts_with(KEY_IDS)
             // A rotation of the Secrets key is moot: all Secrets in a snapshot are encrypted with one key.
             || key == rotation_key(SharedKey::Secrets)
             // A token consumed after the snapshot would become valid again.

@@ -32,7 +32,6 @@ use super::format::{Footer, Source, Writer, header};
 use super::key::{Derivation, KEY_BYTES};
 use crate::blocks::maintenance::{NamedRoot, named_roots};
 use crate::blocks::{Blocks, below};
-use crate::data_dir::DataDirError;
 use crate::keys::Keys;
 use crate::sessions::epoch_at;
 
@@ -52,8 +51,6 @@ pub enum SaveError {
     Busy,
     #[error("reading the store")]
     Store(#[from] StoreError),
-    #[error("reading the hub's keys")]
-    Keys(#[source] Box<DataDirError>),
     #[error("encrypting a Secret for the snapshot")]
     Vault(#[from] VaultError),
     #[error("writing the snapshot")]
@@ -129,7 +126,7 @@ impl Saver {
         let header = header(derivation, self.clock.now(), source);
         let mut writer = Writer::begin(writer, &header, &key)?;
         let trust = self.keys.trust();
-        let data_key = self.keys.data_key().map_err(|error| SaveError::Keys(Box::new(error)))?;
+        let data_key = self.keys.data_key();
         // Re-encrypt Secrets with the one saved key, even during a rotation.
         let vault = Vault::new(&data_key);
         writer.put(Record::Keys(v1::SnapshotKeys {

@@ -1,0 +1,104 @@
+//! Compares this hub's Secret encryption key with the fleet's.
+//!
+//! The store names the fleet's key in the record of a rotation, or else at [`key_id_key`]. Where it does neither, the
+//! hub asks the other hubs and tries the stored Secrets, and [`judge`] decides.
+//!
+//! Hubs of earlier releases rotate keys and restore snapshots without updating the id. An id therefore counts only for
+//! its own Raft cluster, and only until a hub reports on a rotation. Afterwards it is recorded again.
+
+use fluvial_hub_core::objects::{Objects, visit_all};
+use fluvial_model::fleet::key_check::{SecretCounts, Verdict, judge};
+use fluvial_model::fleet::rotation::{Rotation, SharedKey};
+use fluvial_model::kinds::Secret;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::{Compare, Revision, Txn, TxnOutcome};
+use fluvial_raft::{Consistency, ListRequest, StoreError};
+
+use super::{KEY_REPORTS, KEYS, KeyError, KeyStatus, Keys, key_id_key, rotation_key};
+use crate::hub_registry::admitted_hubs;
+use crate::peers::Peers;
+
+/// What the store says about the fleet's key.
+enum Recorded {
+    /// The id of the key or, during a rotation, the ids of both keys.
+    Ids(Vec<String>),
+    /// The id that was written at this revision may be out of date.
+    Outdated(Revision),
+    Nothing,
+}
+
+pub(super) struct KeyCheck<'a> {
+    pub cluster: &'a str,
+    pub keys: &'a Keys,
+    pub objects: &'a Objects,
+    pub peers: &'a Peers,
+}
+
+impl KeyCheck<'_> {
+    /// Updates the key's status. Fails unless the hub may use its key.
+    pub async fn run(&self) -> Result<(), KeyError> {
+        let own = self.keys.in_use(SharedKey::Secrets);
+        // A match in this hub's replica is enough to begin serving, so that a start needs no further round trip.
+        if self.keys.status() == KeyStatus::Unchecked
+            && matches!(self.recorded(Consistency::Stale).await?, Recorded::Ids(ids) if ids.contains(&own))
+        {
+            self.keys.status.send_replace(KeyStatus::Plausible);
+        }
+        let key = key_id_key(self.cluster);
+        let mut txn = match self.recorded(Consistency::Linearizable).await? {
+            Recorded::Ids(ids) if ids.contains(&own) => return self.keys.confirm(),
+            Recorded::Ids(ids) => return Err(self.keys.refuse(&format!("the fleet uses {}", ids.join(" and ")))),
+            Recorded::Outdated(revision) => Txn::replace(key, revision, own.clone().into_bytes()),
+            Recorded::Nothing => Txn::create(key, own.clone().into_bytes()),
+        };
+        // No rotation ends before every hub uses the new key, so a confirmed hub still has the fleet's key.
+        let is_confirmed = self.keys.status() == KeyStatus::Confirmed;
+        match if is_confirmed { Verdict::Record } else { self.verdict(&own).await? } {
+            Verdict::Record => {
+                txn.compares.push(Compare::Absent { key: rotation_key(SharedKey::Secrets) });
+                match self.objects.store.txn(txn).await {
+                    Ok(TxnOutcome::Committed { .. }) => return self.keys.confirm(),
+                    Ok(TxnOutcome::Conflict { .. }) => return Err(KeyError::Unchecked),
+                    // A store that takes no writes, as when it is full, must still serve reads and deletions.
+                    Err(error) => tracing::debug!(%error, "the id of the Secret encryption key is not recorded yet"),
+                }
+            }
+            Verdict::Serve => {}
+            Verdict::Wait => return Err(KeyError::Disputed),
+            Verdict::Refuse => return Err(self.keys.refuse("the other hubs or the stored Secrets use another key")),
+        }
+        if !is_confirmed {
+            self.keys.status.send_replace(KeyStatus::Plausible);
+        }
+        Ok(())
+    }
+
+    async fn recorded(&self, consistency: Consistency) -> Result<Recorded, StoreError> {
+        let request = ListRequest { prefix: KEYS.to_owned(), consistency, ..ListRequest::default() };
+        let items = self.objects.store.list(request).await?.items;
+        let find = |key: String| items.iter().find(|kv| kv.key == key);
+        if let Some(kv) = find(rotation_key(SharedKey::Secrets)) {
+            let invalid = |_| StoreError::Corrupt { what: format!("{} holds an invalid rotation record", kv.key) };
+            let rotation: Rotation = serde_json::from_slice(&kv.value).map_err(invalid)?;
+            return Ok(Recorded::Ids(vec![rotation.former, rotation.next]));
+        }
+        let Some(id) = find(key_id_key(self.cluster)) else { return Ok(Recorded::Nothing) };
+        if items.iter().any(|kv| kv.key.starts_with(KEY_REPORTS) && kv.mod_revision > id.mod_revision) {
+            return Ok(Recorded::Outdated(id.mod_revision));
+        }
+        Ok(Recorded::Ids(vec![String::from_utf8_lossy(&id.value).into_owned()]))
+    }
+
+    async fn verdict(&self, own: &str) -> Result<Verdict, StoreError> {
+        let hubs = admitted_hubs(self.objects, Consistency::Stale).await?.iter().filter(|hub| !hub.leaving).count();
+        let answers = self.peers.who_has_key(SharedKey::Secrets, own).await;
+        let mut secrets = SecretCounts { readable: 0, unreadable: 0 };
+        visit_all(&*self.objects.store, &Secret::INFO.prefix(), Consistency::Stale, |page| {
+            let readable = page.iter().filter(|kv| self.objects.vault.open(&kv.key, &kv.value).is_ok()).count();
+            secrets.readable += readable;
+            secrets.unreadable += page.len() - readable;
+        })
+        .await?;
+        Ok(judge(hubs, answers, secrets))
+    }
+}

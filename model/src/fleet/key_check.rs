@@ -1,0 +1,84 @@
+//! Decides whether a hub's Secret encryption key is the fleet's, in a fleet that has not recorded the key's id yet.
+//!
+//! Invariant: an id is recorded only if a majority of the hubs has that key, or if there is no such majority and the
+//! key decrypts every Secret.
+
+/// Which of the stored Secrets a key decrypts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SecretCounts {
+    pub readable: usize,
+    pub unreadable: usize,
+}
+
+/// What the other hubs have answered when they were asked for this hub's key.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PeerAnswers {
+    pub same: usize,
+    pub different: usize,
+    /// The voters that did not answer.
+    pub silent: usize,
+}
+
+/// What a hub does about its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// The key is the fleet's: record its id.
+    Record,
+    /// The key is probably the fleet's: serve, and check again.
+    Serve,
+    /// Serve nothing until more hubs have answered.
+    Wait,
+    /// The key is not the fleet's: stop.
+    Refuse,
+}
+
+/// Judges a hub's key. `admitted` counts the fleet's hubs, including those that do not run.
+#[must_use]
+pub fn judge(admitted: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verdict {
+    let holders = 1 + peers.same;
+    let answered = holders + peers.different;
+    let hubs = admitted.max(answered + peers.silent);
+    let reads_none = secrets.readable == 0 && secrets.unreadable > 0;
+    if peers.same > 0 && holders > hubs / 2 {
+        return Verdict::Record;
+    }
+    if peers.different > hubs / 2 {
+        return Verdict::Refuse;
+    }
+    if answered == hubs {
+        return match secrets.unreadable {
+            0 => Verdict::Record,
+            _ if reads_none => Verdict::Refuse,
+            _ => Verdict::Serve,
+        };
+    }
+    let reads_all = secrets.readable > 0 && secrets.unreadable == 0;
+    let is_undisputed = peers.different == 0 && holders > peers.silent && !reads_none;
+    if reads_all || is_undisputed { Verdict::Serve } else { Verdict::Wait }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Record, Refuse, Serve, Wait};
+    use super::*;
+
+    #[test]
+    fn the_other_hubs_decide_before_the_secrets_do() {
+        for (case, hubs, [same, different, silent], [readable, unreadable], expected) in [
+            ("a new fleet", 0, [0, 0, 0], [0, 0], Record),
+            ("the only hub is damaged", 1, [0, 0, 0], [0, 2], Refuse),
+            ("the only hub has used two keys", 1, [0, 0, 0], [1, 1], Serve),
+            ("one of two is damaged", 2, [0, 1, 0], [0, 1], Refuse),
+            ("the other of the two", 2, [0, 1, 0], [1, 0], Record),
+            ("a damaged hub wrote the only Secret", 3, [0, 2, 0], [1, 0], Refuse),
+            ("a sound hub beside it", 3, [1, 1, 0], [0, 1], Record),
+            ("the third hub is down", 3, [0, 1, 1], [0, 0], Wait),
+            ("the third hub is down, and the Secrets open", 3, [0, 1, 1], [2, 0], Serve),
+            ("no hub answers", 3, [0, 0, 2], [0, 0], Wait),
+            ("the others have joined, but never run", 3, [0, 0, 0], [0, 0], Serve),
+        ] {
+            let verdict = judge(hubs, PeerAnswers { same, different, silent }, SecretCounts { readable, unreadable });
+            assert_eq!(verdict, expected, "{case}");
+        }
+    }
+}
