@@ -125,6 +125,16 @@ pub fn parse_roots(pem: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
     if roots.is_empty() || !roots.iter().all(authority) { Err(Error::Roots) } else { Ok(roots) }
 }
 
+/// Checks that CA certificates in PEM are undamaged.
+///
+/// # Errors
+/// [`Error::Roots`] unless each is signed by itself or by one of the others.
+pub fn verify_roots(pem: &str) -> Result<(), Error> {
+    let all = parse_roots(pem)?;
+    let is_intact = all.iter().all(|certificate| all.iter().any(|authority| signed(authority, certificate)));
+    if is_intact { Ok(()) } else { Err(Error::Roots) }
+}
+
 /// Whether `certificate` was signed with the key of `authority`.
 fn signed(authority: &[u8], certificate: &[u8]) -> bool {
     let (Ok((_, authority)), Ok((_, certificate))) =

@@ -5,7 +5,7 @@
 //! are readable only by their owner from the moment they exist.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -51,12 +51,14 @@ pub fn write_public(path: &Path, text: &str) -> Result<(), Error> {
 /// [`Error::Read`], or [`Error::Exposed`] if group or others may read or write it.
 pub fn read_secret(path: &Path) -> Result<SecretString, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
-    let file = File::open(path).map_err(failed)?;
+    let mut file = File::open(path).map_err(failed)?;
     let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(Error::Exposed { path: path.to_owned(), mode });
     }
-    io::read_to_string(file).map(SecretString::from).map_err(failed)
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).map_err(failed)?;
+    Ok(text(bytes).into())
 }
 
 /// Reads a public file.
@@ -64,7 +66,12 @@ pub fn read_secret(path: &Path) -> Result<SecretString, Error> {
 /// # Errors
 /// [`Error::Read`].
 pub fn read_public(path: &Path) -> Result<String, Error> {
-    fs::read_to_string(path).map_err(|source| Error::Read { path: path.to_owned(), source })
+    fs::read(path).map(text).map_err(|source| Error::Read { path: path.to_owned(), source })
+}
+
+/// Replaces bytes that are not UTF-8. The caller's parser then reports the damage, and knows the remedy.
+fn text(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned())
 }
 
 /// Creates a directory accessible only to its owner. Missing parents get the usual mode, and an existing directory

@@ -213,6 +213,7 @@ impl Hub {
                 log: config.log,
             };
             let store = HubStore::open(&dir, &record, options, &dialler).await?;
+            dir.add_record_checksum(&record);
 
             let foundation = Foundation { record, keys, certificate, dialler, store, clock };
             let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime, config.relay)?;

@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_certs::{Authority, KeyPair, authority, files, keys};
+use fluvial_checksums::json;
 use fluvial_hub_core::vault::{DataKey, KEY_BYTES};
 use fluvial_model::fleet::rotation::SharedKey;
 use secrecy::{ExposeSecret as _, SecretString};
@@ -76,7 +77,7 @@ pub enum DataDirError {
         "the data directory {path} has format {found}, and this version of Fluvial reads formats up to {FORMAT}: use the version that wrote it, or a newer one"
     )]
     Newer { path: PathBuf, found: u32 },
-    #[error("{path} must hold {KEY_BYTES} bytes in base64")]
+    #[error("{path} is damaged: it must hold {KEY_BYTES} bytes in base64; {COPY_SHARED_FILE}")]
     DataKey { path: PathBuf },
     #[error(
         "{path} has lost its replica of the store: it must not rejoin under its old id without the record of what \
@@ -84,8 +85,13 @@ pub enum DataDirError {
          empty directory"
     )]
     StoreLost { path: PathBuf },
-    #[error("reading the authority")]
-    Authority(#[source] authority::Error),
+    #[error("{path} is damaged ({problem}); {COPY_SHARED_FILE}")]
+    Authority { path: PathBuf, problem: authority::Error },
+    #[error(
+        "{path} is damaged ({problem}); copy this file from a backup, or remove this hub (`fluvial hub remove`) and \
+         let a new one join, or restore a snapshot (`fluvial hub snapshot restore`)"
+    )]
+    DamagedRecord { path: PathBuf, problem: json::Error },
     #[error("reading the hub's key")]
     Key(#[source] keys::Error),
 }
@@ -258,13 +264,23 @@ impl DataDirectory {
             return Err(DataDirError::NoHub { path: self.directory.clone() });
         }
         let text = files::read_public(&path)?;
-        let failed = |source| DataDirError::Record { path: path.clone(), source };
+        let failed = |problem| DataDirError::DamagedRecord { path: path.clone(), problem };
         // Check the format first, because a newer record may have other fields.
-        let format = serde_json::from_str::<Formatted<serde_json::Value>>(&text).map_err(failed)?.format;
+        let format = json::decode::<Formatted<serde_json::Value>>(text.as_bytes()).map_err(failed)?.value.format;
         if format > FORMAT {
             return Err(DataDirError::Newer { path: self.directory.clone(), found: format });
         }
-        serde_json::from_str::<Formatted<HubRecord>>(&text).map(|formatted| formatted.record).map_err(failed)
+        Ok(json::decode::<Formatted<HubRecord>>(text.as_bytes()).map_err(failed)?.value.record)
+    }
+
+    /// Adds a checksum to a record that an earlier release or a person has written. A failure is only logged.
+    pub fn add_record_checksum(&self, record: &HubRecord) {
+        let text = fs::read(self.file("hub.json")).unwrap_or_default();
+        if json::decode::<serde_json::Value>(&text).is_ok_and(|decoded| !decoded.has_checksum)
+            && let Err(error) = self.write_record(record)
+        {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot add a checksum to hub.json");
+        }
     }
 
     /// Writes the hub's record. Call it after writing all other files.
@@ -273,7 +289,7 @@ impl DataDirectory {
     /// If the write fails.
     pub fn write_record(&self, record: &HubRecord) -> Result<(), DataDirError> {
         let path = self.file("hub.json");
-        let text = serde_json::to_string_pretty(&Formatted { format: FORMAT, record })
+        let text = json::encode(&Formatted { format: FORMAT, record })
             .map_err(|source| DataDirError::Record { path: path.clone(), source })?;
         Ok(files::write_public(&path, &text)?)
     }
@@ -285,7 +301,10 @@ impl DataDirectory {
     pub fn authority(&self) -> Result<Authority, DataDirError> {
         let certificate = files::read_public(&self.file("ca.pem"))?;
         let key = files::read_secret(&self.file("ca-key.pem"))?;
-        Authority::from_pem(&certificate, &key).map_err(DataDirError::Authority)
+        Authority::from_pem(&certificate, &key).map_err(|problem| {
+            let name = if matches!(problem, authority::Error::Key(_)) { "ca-key.pem" } else { "ca.pem" };
+            DataDirError::Authority { path: self.file(name), problem }
+        })
     }
 
     /// Reads all trusted CA certificates, in PEM.

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use fluvial_certs::files;
+use fluvial_checksums::json;
 use fluvial_engine::Engine;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::manifest::Root;
@@ -68,7 +69,9 @@ pub enum Error {
     Mounts(#[from] mounts::Error),
     #[error("note volumes")]
     File(#[source] files::Error),
-    #[error("read {file}")]
+    #[error("{file} is damaged ({problem}); delete it, and restart the pods on this node that mount datasets")]
+    Damaged { file: String, problem: json::Error },
+    #[error("write {file}")]
     Json {
         file: String,
         #[source]
@@ -214,7 +217,8 @@ impl Volumes {
         let file = data_dir.join(FILE);
         let known: Vec<Volume> = if file.exists() {
             let text = files::read_public(&file).map_err(Error::File)?;
-            serde_json::from_str(&text).map_err(|source| Error::Json { file: file.display().to_string(), source })?
+            let damaged = |problem| Error::Damaged { file: file.display().to_string(), problem };
+            json::decode(text.as_bytes()).map_err(damaged)?.value
         } else {
             Vec::new()
         };
@@ -488,9 +492,8 @@ impl Volumes {
         let all: Vec<Volume> = self.shared.staged().values().map(|staged| &staged.volume).chain(new).cloned().collect();
         let file = self.shared.file.clone();
         let write = move || {
-            let text = serde_json::to_string_pretty(&all)
-                .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
-            files::write_public(&file, &(text + "\n")).map_err(Error::File)
+            let text = json::encode(&all).map_err(|source| Error::Json { file: file.display().to_string(), source })?;
+            files::write_public(&file, &text).map_err(Error::File)
         };
         fluvial_runtime::spawn_blocking(write).await.map_err(|_| Error::Ending)?
     }

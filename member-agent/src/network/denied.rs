@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fluvial_certs::{DenyList, files};
+use fluvial_checksums::json;
 use fluvial_proto::v1;
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -23,12 +24,8 @@ pub struct Denials {
 pub enum Error {
     #[error("read denied identities")]
     File(#[source] files::Error),
-    #[error("read {file}: expected the JSON that this agent writes")]
-    Json {
-        file: String,
-        #[source]
-        source: serde_json::Error,
-    },
+    #[error("{file} is damaged ({problem}); delete it while a hub can be reached, which sends the list again")]
+    Damaged { file: String, problem: json::Error },
 }
 
 impl Denials {
@@ -41,8 +38,9 @@ impl Denials {
         let list = DenyList::default();
         if file.exists() {
             let text = files::read_public(&file).map_err(Error::File)?;
-            let identities = serde_json::from_str(&text)
-                .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
+            let identities = json::decode(text.as_bytes())
+                .map_err(|problem| Error::Damaged { file: file.display().to_string(), problem })?
+                .value;
             list.replace(fluvial_certs::Denied { identities, ..fluvial_certs::Denied::default() });
         }
         // Starts at 1, because 0 means not loaded yet.
@@ -83,7 +81,7 @@ impl Denials {
         if new == *self.list.current() {
             return;
         }
-        let text = serde_json::to_string(&new.identities).expect("strings and times serialize to JSON");
+        let text = json::encode(&new.identities).expect("strings and times serialize to JSON");
         self.list.replace(new);
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {

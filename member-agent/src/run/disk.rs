@@ -57,6 +57,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let ledger = open_ledger(&dir, &if in_pod { SecretStorage::of_pod() } else { SecretStorage::Disk })?;
     dir.take_join(|| ledger.forget_epoch()).map_err(StartError::Ledger)?;
     let bundle = dir.bundle().map_err(StartError::Identity)?;
+    dir.add_checksum();
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).map_err(StartError::Tls)?);
     let denied = Denials::open(&data_dir).map_err(StartError::Denied)?;
     let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;

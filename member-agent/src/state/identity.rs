@@ -6,7 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use fluvial_certs::files;
-use fluvial_certs::{Bundle, Identity, KeyPair, TrustDomain, Verified};
+use fluvial_certs::{Bundle, Identity, KeyPair, TrustDomain, Verified, bundle};
+use fluvial_checksums::json;
 use fluvial_model::protocol::desired::DatasetKey;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +25,12 @@ pub enum Error {
     },
     #[error("use identity file")]
     File(#[source] files::Error),
-    #[error("read {file}: expected the JSON that a join writes")]
+    #[error(
+        "{file} is damaged ({problem}); delete agent.json and key.pem, and join again in the same directory with a \
+         token from `fluvial token create --cluster NAME` (`fluvial up` and pods join by themselves)"
+    )]
+    Damaged { file: String, problem: String },
+    #[error("write {file}")]
     Json {
         file: String,
         #[source]
@@ -33,7 +39,7 @@ pub enum Error {
     #[error("use agent key")]
     Key(#[source] fluvial_certs::keys::Error),
     #[error("use agent certificate")]
-    Bundle(#[source] fluvial_certs::bundle::Error),
+    Bundle(#[source] bundle::Error),
     #[error("use agent certificate")]
     Leaf(#[source] fluvial_certs::identity::Error),
     #[error("use agent certificate: it is for {found}, expected {expected}")]
@@ -105,6 +111,10 @@ impl DataDir {
         self.0.join(name)
     }
 
+    fn damaged(&self, name: &str, problem: impl std::fmt::Display) -> Error {
+        Error::Damaged { file: self.file(name).display().to_string(), problem: problem.to_string() }
+    }
+
     /// Reads `agent.json`, or returns `None` if the agent has not joined.
     ///
     /// # Errors
@@ -115,8 +125,18 @@ impl DataDir {
             return Ok(None);
         }
         let text = files::read_public(&file).map_err(Error::File)?;
-        let parsed = serde_json::from_str(&text);
-        parsed.map(Some).map_err(|source| Error::Json { file: file.display().to_string(), source })
+        let decoded = json::decode(text.as_bytes()).map_err(|problem| self.damaged("agent.json", problem))?;
+        Ok(Some(decoded.value))
+    }
+
+    /// Adds a checksum to an `agent.json` that an earlier release or a person has written. A failure is only logged.
+    pub fn add_checksum(&self) {
+        let text = std::fs::read(self.file("agent.json")).unwrap_or_default();
+        if let Ok(json::Decoded { value, has_checksum: false }) = json::decode::<AgentFile>(&text)
+            && let Err(error) = self.set_agent(&value)
+        {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot add a checksum to agent.json");
+        }
     }
 
     /// Writes `agent.json`.
@@ -125,9 +145,8 @@ impl DataDir {
     /// [`Error::File`].
     pub fn set_agent(&self, agent: &AgentFile) -> Result<(), Error> {
         let file = self.file("agent.json");
-        let text = serde_json::to_string_pretty(agent)
-            .map_err(|source| Error::Json { file: file.display().to_string(), source })?;
-        files::write_public(&file, &(text + "\n")).map_err(Error::File)
+        let text = json::encode(agent).map_err(|source| Error::Json { file: file.display().to_string(), source })?;
+        files::write_public(&file, &text).map_err(Error::File)
     }
 
     /// Leaves a marker that tells the agent's next start about a join. The join cannot update the ledger itself,
@@ -161,7 +180,7 @@ impl DataDir {
         let file = self.file("key.pem");
         if file.exists() {
             let pem = files::read_secret(&file).map_err(Error::File)?;
-            return KeyPair::from_pem(&pem).map_err(Error::Key);
+            return KeyPair::from_pem(&pem).map_err(|problem| self.damaged("key.pem", problem));
         }
         let key = KeyPair::generate().map_err(Error::Key)?;
         files::write_secret(&file, &key.to_pem()).map_err(Error::File)?;
@@ -192,7 +211,8 @@ impl DataDir {
     pub fn bundle(&self) -> Result<Bundle, Error> {
         let certificate = files::read_public(&self.file("cert.pem")).map_err(Error::File)?;
         let ca = files::read_public(&self.file("ca.pem")).map_err(Error::File)?;
-        Bundle::new(&certificate, &self.key()?, &ca).map_err(Error::Bundle)
+        bundle::verify_roots(&ca).map_err(|problem| self.damaged("ca.pem", problem))?;
+        Bundle::new(&certificate, &self.key()?, &ca).map_err(|problem| self.damaged("cert.pem", problem))
     }
 }
 
