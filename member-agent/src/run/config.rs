@@ -107,6 +107,11 @@ pub enum StartError {
     Platform(#[source] host::Error),
     #[error("start agent: open stores")]
     Stores(#[source] TransferError),
+    #[error(
+        "start agent: {file} is damaged ({problem}); check that the disks of all sources and Storages are mounted, and \
+         then delete it, or in Kubernetes delete the pod. The next pass of each copy then compares all files again"
+    )]
+    DamagedJournal { file: String, problem: rusqlite::Error },
     #[error("start agent: open cache")]
     Engine(#[source] EngineError),
     #[error("start agent: find the executable to start mount processes from")]

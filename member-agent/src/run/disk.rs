@@ -8,7 +8,8 @@ use fluvial_certs::{Reloadable, TrustDomain};
 use fluvial_engine::{NodeCache, NodeCacheConfig, Peers};
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::kinds::NodeUsage;
-use fluvial_transfer::{BlockStore, Journal};
+use fluvial_transfer::records::checked_database::is_damage;
+use fluvial_transfer::{BlockStore, Journal, TransferError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -62,7 +63,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     let denied = Denials::open(&data_dir).map_err(StartError::Denied)?;
     let blocks = BlockStore::open(data_dir.join("blocks")).map_err(StartError::Stores)?;
     blocks.clear_scratch();
-    let journal = Journal::open(data_dir.join("journal.db")).map_err(StartError::Stores)?;
+    let journal = open_journal(&dir)?;
     let label = |name: &str| labels.get(name).cloned().unwrap_or_default();
     let node = NodeUsage {
         node: agent.node.clone().or(node_name).map_or_else(host::node_name, Ok).map_err(StartError::Platform)?,
@@ -87,6 +88,17 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
     };
     let cache = Arc::new(NodeCache::open(cache).map_err(StartError::Engine)?);
     Ok(Opened { dir, agent, credentials, denied, dialler, ledger, blocks, journal, node, cache, workers, share })
+}
+
+/// Opens the journal. A damaged one is left to a person, because only the journal knows which folders were on mounted
+/// disks: without it, the folder of an unmounted disk looks like a source whose files were deleted.
+fn open_journal(dir: &DataDir) -> Result<Journal, StartError> {
+    Journal::open(dir.path().join("journal.db")).map_err(|error| match error {
+        TransferError::Journal { file, source, .. } if is_damage(&source) => {
+            StartError::DamagedJournal { file, problem: source }
+        }
+        error => StartError::Stores(error),
+    })
 }
 
 /// Opens the ledger, waiting for its lock: a just-dropped agent holds it until its last call returns.

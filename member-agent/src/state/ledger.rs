@@ -26,8 +26,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_model::protocol::desired::{Acceptance, DatasetKey, Work, accept, caches_of};
 use fluvial_model::protocol::report::{Report, StoredReport};
+use fluvial_transfer::records::checked_database::CheckedDatabase;
 use jiff::Timestamp;
-use rusqlite::Connection;
 use tokio::sync::watch;
 
 use state::{Change, LedgerState};
@@ -61,7 +61,7 @@ pub struct Ledger {
 
 struct Inner {
     /// Writers keep this locked for the whole disk write.
-    connection: Mutex<Connection>,
+    connection: Mutex<CheckedDatabase>,
     /// Locked only briefly, and modified only while `connection` is held.
     held: Mutex<LedgerState>,
     changes: watch::Sender<()>,

@@ -16,7 +16,8 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use fluvial_base::manifest::{Digest, Root};
-use fluvial_transfer::records::database::{Durability, open_exclusive};
+use fluvial_transfer::records::checked_database::CheckedDatabase;
+use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::config::PART_BYTES;
@@ -54,7 +55,7 @@ CREATE TEMP TABLE listed(
 
 /// The connection to the index database.
 pub(super) struct Index {
-    connection: Connection,
+    connection: CheckedDatabase,
     memo: RefCell<Memo>,
 }
 
@@ -176,7 +177,7 @@ fn stored(number: u64) -> i64 {
 impl Index {
     pub(super) fn open(file: &Path) -> Result<Self, EngineError> {
         let open = || {
-            let connection = open_exclusive(file, Durability::Later)?;
+            let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
             let shape: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
             if shape != SHAPE {
                 for table in ["objects", "datasets", "uses", "unfinished", "orders"] {

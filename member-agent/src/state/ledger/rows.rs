@@ -6,7 +6,8 @@ use std::sync::Arc;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{Report, StoredReport};
-use fluvial_transfer::records::database::{Durability, open_exclusive};
+use fluvial_transfer::records::checked_database::CheckedDatabase;
+use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, params};
 
 use super::secrets::SecretStorage;
@@ -79,8 +80,8 @@ fn read(number: i64) -> u64 {
 }
 
 /// Opens the file, and reads what it holds.
-pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(Connection, LedgerState), Fault> {
-    let mut connection = open_exclusive(file, Durability::Full)?;
+pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(CheckedDatabase, LedgerState), Fault> {
+    let mut connection = CheckedDatabase::open_or_reset(file, Durability::Full, "the hub sends all work again")?;
     connection.pragma_update(None, "secure_delete", "ON")?;
     connection.execute_batch(SCHEMA)?;
     let in_memory =

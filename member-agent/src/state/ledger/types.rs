@@ -24,7 +24,7 @@ pub enum Error {
         #[source]
         source: rusqlite::Error,
     },
-    #[error("{op}: cannot parse the ledger entry for {id:?}")]
+    #[error("{op}: cannot parse the ledger entry for {id:?}; if ledger.db is damaged, delete it")]
     Content {
         op: &'static str,
         id: String,

@@ -6,9 +6,10 @@
 use std::path::Path;
 
 use fluvial_model::usage::{Batch, Entry, MAX_ENTRIES};
-use fluvial_transfer::records::database::{Durability, open_exclusive};
+use fluvial_transfer::records::checked_database::CheckedDatabase;
+use fluvial_transfer::records::database::Durability;
 use jiff::Timestamp;
-use rusqlite::{Connection, OptionalExtension as _};
+use rusqlite::OptionalExtension as _;
 use serde_json::json;
 
 const FILE: &str = "usage.db";
@@ -34,25 +35,15 @@ pub(super) enum Error {
     Full,
 }
 
-pub(super) struct Outbox(Connection);
+pub(super) struct Outbox(CheckedDatabase);
 
 impl Outbox {
     /// Opens the database. A damaged database is replaced, because it must not stop usage counting permanently.
     pub(super) fn open(data_dir: &Path) -> Result<Self, Error> {
-        use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase};
-        let path = data_dir.join(FILE);
-        let open = || {
-            let connection = open_exclusive(&path, Durability::Later)?;
-            connection.execute_batch(SCHEMA).map(|()| Self(connection))
-        };
-        match open() {
-            Err(error) if matches!(error.sqlite_error_code(), Some(DatabaseCorrupt | NotADatabase)) => {
-                tracing::warn!(%error, "{FILE} is damaged; reads that were not yet reported are lost");
-                let _ = std::fs::remove_file(&path);
-                Ok(open()?)
-            }
-            opened => Ok(opened?),
-        }
+        let consequence = "reads that were not yet reported are lost";
+        let database = CheckedDatabase::open_or_reset(&data_dir.join(FILE), Durability::Later, consequence)?;
+        database.execute_batch(SCHEMA)?;
+        Ok(Self(database))
     }
 
     /// Adds entries. If `id` has been seen before, they are a repetition and are ignored.

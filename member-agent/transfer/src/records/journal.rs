@@ -18,7 +18,8 @@ use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::TransferError;
 use crate::backend::Tag;
-use crate::records::database::{Durability, open_exclusive};
+use crate::records::checked_database::CheckedDatabase;
+use crate::records::database::Durability;
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Cursor, HasPath, PAGE, columns, entry_at, path_at};
 
@@ -26,7 +27,7 @@ use crate::records::listing::{Cursor, HasPath, PAGE, columns, entry_at, path_at}
 #[derive(Clone)]
 pub struct Journal {
     file: PathBuf,
-    connection: Arc<Mutex<Connection>>,
+    connection: Arc<Mutex<CheckedDatabase>>,
     /// The locks of the jobs that are running.
     locks: Arc<Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>>,
 }
@@ -132,7 +133,7 @@ impl Journal {
     pub fn open(file: impl Into<PathBuf>) -> Result<Self, TransferError> {
         let file = file.into();
         let open = || {
-            let connection = open_exclusive(&file, Durability::Full)?;
+            let connection = CheckedDatabase::open(&file, Durability::Full)?;
             connection.execute_batch(SCHEMA)?;
             Ok(connection)
         };
