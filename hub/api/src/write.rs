@@ -19,6 +19,7 @@ use fluvial_hub_core::path::{Part, Target};
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored::{self, StoredObject};
 use fluvial_hub_core::stored::{MAX_ATTEMPTS, too_busy};
+use fluvial_hub_core::unreadable;
 use fluvial_kinds::access::RBAC_GROUP;
 use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
 use fluvial_kinds::kinds::{CopyRule, Storage};
@@ -433,6 +434,7 @@ async fn change(
         preconditions(&subject, &held, &new)?;
         let owners = if target.part == Part::Whole { new["metadata"]["managedFields"].clone() } else { Value::Null };
         let mut object = merged(target, &subject, &held.object, new)?;
+        unreadable::replace(&subject, &held.object, &mut object, state.clock.now())?;
         manager
             .record(&held.object, &owners, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;

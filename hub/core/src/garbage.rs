@@ -222,7 +222,10 @@ async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) ->
     }
     let key = kind.info.key(namespace, &owner.name);
     let held = stored::get(objects, kind, &key, Consistency::Linearizable).await?;
-    Ok(held.is_some_and(|held| stored::meta(&held.object, "uid") == owner.uid))
+    // The uid of an unreadable Secret is unknown, so it may be the owner.
+    let may_be_owner =
+        |object: &Value| stored::meta(object, "uid") == owner.uid || crate::unreadable::problem(object).is_some();
+    Ok(held.is_some_and(|held| may_be_owner(&held.object)))
 }
 
 /// Updates an object if it still exists. A write conflict is left to the next pass.

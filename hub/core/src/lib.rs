@@ -29,5 +29,6 @@ pub mod rights;
 pub mod shares;
 pub mod status;
 pub mod stored;
+pub mod unreadable;
 pub mod usage;
 pub mod vault;

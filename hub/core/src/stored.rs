@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::objects::{Objects, visit_all};
 use crate::status::{ApiError, Subject};
-use crate::vault::VaultError;
+use crate::unreadable;
 
 /// Maximum attempts before a conflict is returned. Each retry means that another write succeeded.
 pub const MAX_ATTEMPTS: usize = 16;
@@ -33,26 +33,23 @@ pub struct StoredObject {
     pub bytes: Vec<u8>,
 }
 
-/// Decodes a stored value, with `revision` as its resourceVersion.
+/// Decodes a stored value, with `revision` as its resourceVersion. An [`unreadable`] Secret gives a placeholder.
 ///
 /// # Errors
-/// If the value is corrupt or encrypted with another key.
+/// If the value is corrupt, or if this hub may lack its key.
 pub fn decode(objects: &Objects, kind: &Kind, kv: &KeyValue, revision: Revision) -> Result<Value, ApiError> {
     let broken = |error: &dyn std::error::Error| ApiError::Internal {
         message: format!("the object stored at {} cannot be read: {}", kv.key, chain(error)),
     };
     let mut object: Value = if kind.info.secret {
-        let plain = objects.vault.open(&kv.key, &kv.value).map_err(|error| match error {
-            // Current values are re-encrypted before a key is retired, so this value must come from the store's
-            // history.
-            VaultError::WrongKey { .. } => ApiError::Expired {
-                message: format!(
-                    "{error}: if it was read from history, its encryption key has since been rotated; list again"
-                ),
-            },
-            error => broken(&error),
-        })?;
-        serde_json::from_slice(&plain).map_err(|error| broken(&error))?
+        match objects.vault.open(&kv.key, &kv.value) {
+            Ok(plain) => serde_json::from_slice(&plain).map_err(|error| broken(&error))?,
+            Err(_) if objects.vault.complete_since().is_some() => unreadable::placeholder(&kv.key),
+            Err(error) => {
+                let message = format!("{error}, and this hub may not have all the fleet's keys yet");
+                return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });
+            }
+        }
     } else {
         serde_json::from_slice(&kv.value).map_err(|error| broken(&error))?
     };

@@ -13,6 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
+use fluvial_base::store::Revision;
 use serde_json::{Value, json};
 use thiserror::Error;
 use zeroize::Zeroizing;
@@ -79,6 +80,7 @@ impl KeyedCipher {
 pub struct Vault {
     /// The ciphers; the first one encrypts.
     locks: RwLock<Arc<Vec<KeyedCipher>>>,
+    complete_since: RwLock<Option<Revision>>,
 }
 
 impl std::fmt::Debug for Vault {
@@ -90,13 +92,31 @@ impl std::fmt::Debug for Vault {
 impl Vault {
     #[must_use]
     pub fn new(key: &DataKey) -> Self {
-        Self { locks: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])) }
+        Self { locks: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])), complete_since: RwLock::default() }
     }
 
     /// Replaces the keys: `sealing` encrypts and decrypts, `others` only decrypt.
     pub fn replace<'a>(&self, sealing: &'a DataKey, others: impl IntoIterator<Item = &'a DataKey>) {
         let locks = std::iter::once(sealing).chain(others).map(KeyedCipher::new).collect();
         *self.locks.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locks);
+    }
+
+    /// The revision since which the vault has held all the fleet's keys, if it is known to hold them now. A value that
+    /// was current then or later, and does not decrypt, is unreadable on every hub.
+    #[must_use]
+    pub fn complete_since(&self) -> Option<Revision> {
+        *self.complete_since.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets [`Self::complete_since`].
+    pub fn set_complete_since(&self, revision: Option<Revision>) {
+        *self.complete_since.write().unwrap_or_else(PoisonError::into_inner) = revision;
+    }
+
+    /// The ids of the vault's keys.
+    #[must_use]
+    pub fn key_ids(&self) -> Vec<String> {
+        self.locks().iter().map(|lock| lock.id.clone()).collect()
     }
 
     fn locks(&self) -> Arc<Vec<KeyedCipher>> {

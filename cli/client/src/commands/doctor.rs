@@ -8,6 +8,7 @@ mod data;
 mod identities;
 mod judge;
 mod routes;
+mod secrets;
 
 use std::path::PathBuf;
 
@@ -114,6 +115,10 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
         match super::fleet_keys::findings(client).await {
             Ok(findings) => examination.findings.extend(findings),
             Err(error) => examination.unchecked(Severity::Warning, "keys", format!("{error:#}"), rights),
+        }
+        match secrets::findings(client).await {
+            Ok(findings) => examination.findings.extend(findings),
+            Err(error) => examination.unchecked(Severity::Note, "secrets", format!("{error:#}"), "see the hubs' logs"),
         }
         match data::findings(client, examination.answers.contains_key("hubs")).await {
             Ok(findings) => examination.findings.extend(findings),

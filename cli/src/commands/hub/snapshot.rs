@@ -148,7 +148,19 @@ fn summary(contents: &Contents) -> String {
         missing => format!(" ({missing} more not found on any hub)"),
     };
     let objects = output::count(contents.footer.objects, "object", "objects");
-    format!("{objects} and {blocks}{missing} of revision {}", contents.header.revision)
+    let left_out = match contents.footer.unreadable_secrets {
+        0 => String::new(),
+        count => {
+            let names = &contents.footer.unreadable_secret_names;
+            let more = if count > names.len() as u64 { " and others" } else { "" };
+            let secrets = output::count(count, "Secret", "Secrets");
+            format!(
+                ", without {secrets} that the hub's data.key does not decrypt ({}{more})",
+                output::plain(&names.join(", "))
+            )
+        }
+    };
+    format!("{objects} and {blocks}{missing} of revision {}{left_out}", contents.header.revision)
 }
 
 fn described(contents: &Contents) -> Value {
@@ -164,6 +176,8 @@ fn described(contents: &Contents) -> Value {
         "objects": footer.objects,
         "blocks": footer.blocks,
         "missingBlocks": footer.missing_blocks,
+        "unreadableSecrets": footer.unreadable_secrets,
+        "unreadableSecretNames": footer.unreadable_secret_names,
         "contentBytes": footer.bytes,
         "fileBytes": bytes,
         "blake3": digest.to_string(),

@@ -111,7 +111,13 @@ impl Follower {
                     tracing::info!("the previous CA is no longer trusted");
                 }
             }
-            SharedKey::Secrets => self.keys.vault.replace(&self.keys.data_key(), []),
+            SharedKey::Secrets => {
+                let vault = &self.keys.vault;
+                if vault.complete_since().is_none() || vault.key_ids().len() > 1 {
+                    vault.set_complete_since(Some(self.objects.store.revision()));
+                }
+                vault.replace(&self.keys.data_key(), []);
+            }
         }
         Ok(data_dir.forget_keys(key, &[])?)
     }
@@ -189,7 +195,11 @@ impl Follower {
             self.keys.data_dir.write_data_key(&in_use)?;
             self.keys.data_key.write().unwrap_or_else(PoisonError::into_inner).clone_from(&in_use);
         }
-        self.keys.vault.replace(&in_use, read(other).ok().as_ref());
+        let other = read(other).ok();
+        let vault = &self.keys.vault;
+        vault.replace(&in_use, other.as_ref());
+        let since = vault.complete_since().unwrap_or_else(|| self.objects.store.revision());
+        vault.set_complete_since(other.is_some().then_some(since));
         Ok(())
     }
 

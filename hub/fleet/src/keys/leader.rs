@@ -7,6 +7,7 @@ use fluvial_hub_core::audit::Origin;
 use fluvial_hub_core::clock::SharedClock;
 use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::revocations::authority_revocation;
+use fluvial_hub_core::vault::VaultError;
 use fluvial_model::fleet::rotation::{Finish, HubKeyState, Phase, Rotation, SharedKey, Step, step};
 use fluvial_model::kinds::Secret;
 use fluvial_model::resource::Resource as _;
@@ -70,13 +71,15 @@ pub async fn rotation_status(
     let hubs: BTreeMap<u64, Option<HubKeyState>> =
         fleet.map(|hub| (hub.id, reported.get(&hub.id).and_then(|reported| reported.get(&key)).cloned())).collect();
     let seals = key == SharedKey::Secrets && rotation.phase == Phase::Use;
-    let unsealed = if seals { unsealed(objects).await? } else { Vec::new() };
+    let unsealed = if seals { unsealed(objects, &rotation).await? } else { Vec::new() };
     let step = step(key, &rotation, &hubs, unsealed.is_empty(), now);
     Ok(Some(RotationStatus { rotation, step, revision, unsealed }))
 }
 
 /// One batch of Secrets not encrypted with the active key, with their re-encrypted values.
-async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
+async fn unsealed(objects: &Objects, rotation: &Rotation) -> Result<Vec<Unsealed>, StoreError> {
+    let held = objects.vault.key_ids();
+    let has_both_keys = held.contains(&rotation.former) && held.contains(&rotation.next);
     let mut found = Vec::new();
     let mut after = None;
     loop {
@@ -87,6 +90,8 @@ async fn unsealed(objects: &Objects) -> Result<Vec<Unsealed>, StoreError> {
             match objects.vault.reseal(&kv.key, &kv.value) {
                 Ok(None) => {}
                 Ok(Some(value)) => found.push(Unsealed { key: kv.key.clone(), revision: kv.mod_revision, value }),
+                // Neither key decrypts this Secret, so retiring the former key loses nothing.
+                Err(VaultError::WrongKey { .. } | VaultError::Malformed { .. }) if has_both_keys => {}
                 Err(error) => {
                     return Err(StoreError::Corrupt { what: fluvial_model::causes::chain(&error) });
                 }

@@ -248,7 +248,11 @@ async fn resolve(objects: &Objects, kv: &KeyValue) -> Result<Option<Resolved>, O
     {
         let key = Secret::INFO.key(&reference.namespace, &reference.name);
         if !read.contains_key(&key) {
-            let secret = objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await?;
+            let secret = match objects.get::<Secret>(&reference.namespace, &reference.name, Consistency::Stale).await {
+                // The agent reports an unreadable Secret as missing, and the cluster's other work goes on.
+                Err(ObjectError::Vault { .. }) if objects.vault.complete_since().is_some() => None,
+                found => found?,
+            };
             read.insert(key.clone(), secret);
         }
         // Track missing Secrets too, so that their creation is noticed.

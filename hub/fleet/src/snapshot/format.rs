@@ -76,6 +76,12 @@ pub struct Footer {
     pub blocks: u64,
     /// The number of blocks that were not found on any hub.
     pub missing_blocks: u64,
+    /// The number of Secrets that were left out because they cannot be decrypted.
+    #[serde(default)]
+    pub unreadable_secrets: u64,
+    /// The first of those Secrets, as `NAMESPACE/NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreadable_secret_names: Vec<String>,
     /// The size of the records before compression and encryption.
     pub bytes: u64,
 }

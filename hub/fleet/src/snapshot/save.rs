@@ -5,6 +5,7 @@
 //!
 //! Invariants: a complete snapshot holds every key as of the header's revision, including every write acknowledged
 //! before the call. A stale snapshot is the exception: it holds only what this hub has applied, and needs no other hub.
+//! Secrets that cannot be decrypted are left out, and the footer says so.
 
 use std::collections::HashSet;
 use std::io::{self, Write};
@@ -18,7 +19,7 @@ use fluvial_hub_core::vault::{Vault, VaultError};
 use fluvial_model::kinds::{Dataset, Secret};
 use fluvial_model::manifest::BlockHash;
 use fluvial_model::resource::Resource as _;
-use fluvial_model::store::KeyValue;
+use fluvial_model::store::{KeyValue, Revision};
 use fluvial_proto::v1;
 use fluvial_proto::v1::snapshot_record::Record;
 use fluvial_raft::{Consistency, ListRequest, Listing, StoreError};
@@ -41,6 +42,8 @@ const PAGE: usize = 256;
 /// The size of a response chunk, and the number buffered.
 const CHUNK: usize = 256 * 1024;
 const CHUNKS: usize = 8;
+/// How many unreadable Secrets the footer names.
+const MAX_NAMED_SECRETS: u64 = 20;
 /// Timeout for the client to accept a chunk.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -152,8 +155,19 @@ impl Saver {
                         roots.push(PendingBlock { hash: root.block(), is_needed });
                     }
                 }
+                let value = if let Some(name) = kv.key.strip_prefix(&secrets) {
+                    let Some(sealed) = self.sealed(&kv, &vault, revision)? else {
+                        footer.unreadable_secrets += 1;
+                        if footer.unreadable_secrets <= MAX_NAMED_SECRETS {
+                            footer.unreadable_secret_names.push(name.to_owned());
+                        }
+                        continue;
+                    };
+                    sealed
+                } else {
+                    kv.value
+                };
                 footer.objects += 1;
-                let value = if kv.key.starts_with(&secrets) { self.sealed(&kv, &vault)? } else { kv.value };
                 writer.put(Record::Object(v1::SnapshotObject { key: kv.key, value: value.into() }))?;
             }
             if !page.more {
@@ -170,10 +184,20 @@ impl Saver {
         Ok(())
     }
 
-    /// Re-encrypts a Secret with the snapshot's vault.
-    fn sealed(&self, kv: &KeyValue, vault: &Vault) -> Result<Vec<u8>, SaveError> {
-        let plain = self.objects.vault.open(&kv.key, &kv.value)?;
-        Ok(vault.seal(&kv.key, &plain)?)
+    /// Re-encrypts a Secret with the snapshot's vault. Returns `None` if the Secret is unreadable.
+    fn sealed(&self, kv: &KeyValue, vault: &Vault, revision: Revision) -> Result<Option<Vec<u8>>, SaveError> {
+        match self.objects.vault.open(&kv.key, &kv.value) {
+            Ok(plain) => Ok(Some(vault.seal(&kv.key, &plain)?)),
+            Err(error) => {
+                // If the Secret has been written since `revision`, a rotation may have retired the key of this value.
+                let current = Handle::current().block_on(self.objects.store.get(&kv.key, Consistency::Stale))?;
+                if current.is_some_and(|current| current.mod_revision > revision) {
+                    Err(error.into())
+                } else {
+                    Ok(None)
+                }
+            }
+        }
     }
 
     /// Writes every block below `roots`, fetched from whichever hub has it. Only a block below a needed root can count

@@ -14,6 +14,8 @@ use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_
 
 /// The namespace for the Secrets of Storages and repositories, in which no team has a role.
 pub const SYSTEM_NAMESPACE: &str = "fluvial-system";
+/// The label of a Secret that the hub cannot decrypt, and the annotation that says what to do.
+pub const UNREADABLE: &str = "fluvial.io/unreadable";
 /// The maximum size of a Secret's decoded values, as in Kubernetes.
 pub const MAX_SECRET_BYTES: usize = 1024 * 1024;
 

@@ -82,6 +82,12 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
                 old.revision
             );
         }
+        // No other hub has confirmed this hub's key, so an earlier snapshot may hold the only readable Secrets.
+        ensure!(
+            contents.footer.unreadable_secrets == 0 || (keep.is_none() && !file.exists()),
+            "this hub's data.key does not decrypt all Secrets, so its snapshot replaces no other: repair that file, \
+             or save to a new file without --keep"
+        );
         eprintln!("warning: no majority of the hubs has confirmed this snapshot: it may lack the last writes");
     }
     part.as_file().sync_all().with_context(shown)?;
