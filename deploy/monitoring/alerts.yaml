@@ -37,10 +37,24 @@ groups:
         annotations:
           summary: "Over a tenth of the API requests fail."
           description: "See the hubs' logs."
+      - alert: FluvialHubLowOnSpace
+        expr: fluvial_hub_disk_pressure >= 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The hub at {{ $labels.instance }} is low on disk space."
+          description: "Enlarge its disk, or delete objects that are not needed. `fluvial doctor` says how much room is left."
+      - alert: FluvialHubRefusesWrites
+        expr: fluvial_hub_disk_pressure == 2
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes are refused, because the disk of the hub at {{ $labels.instance }} is nearly full."
+          description: "Enlarge its disk, or delete objects that are not needed. Writes then resume by themselves."
   - name: fluvial-machines
     rules:
       - alert: FluvialDiskAlmostFull
-        expr: fluvial_disk_available_bytes < 0.1 * fluvial_disk_size_bytes and fluvial_disk_available_bytes < 10 * 2^30
+        expr: fluvial_disk_available_bytes < 0.1 * fluvial_disk_size_bytes and fluvial_disk_available_bytes < 4 * 2^30
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -417,6 +417,9 @@ impl Components {
         tasks.spawn(secrets.run(objects.store.clone()));
         tasks.spawn(rates.run(objects.clone(), clock.clone()));
         tasks.spawn(recovery::follow(objects.clone(), clock.clone(), self.recovering_tx));
+        if objects.store.space().room().is_some() {
+            tasks.spawn(fluvial_hub_fleet::peer_space::follow(objects.store.space(), peers.clone()));
+        }
         tasks.spawn(forward_heartbeats(liveness.clone(), peers.clone()));
         tasks.spawn(members::keep(record.node_id, store.clone(), objects.clone(), dialler, clock.clone()).boxed());
         tasks.spawn(certificate.clone().run_renewal());

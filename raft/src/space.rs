@@ -151,7 +151,7 @@ impl Space {
         if !rooms.iter().any(|(_, room)| room.is_low()) {
             state.added.clear();
         }
-        if rooms.iter().all(|(_, room)| room.bytes > 0) {
+        if rooms.iter().all(|(_, room)| !room.refuses_writes()) {
             state.repairs = 0;
         }
         rooms

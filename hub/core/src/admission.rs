@@ -11,6 +11,7 @@ pub mod places;
 mod policy;
 mod references;
 pub mod rules;
+pub(crate) mod space;
 
 use fluvial_base::store::{Compare, Op};
 use fluvial_kinds::access::{RoleRef, SHARE_PREFIX, Subject};
@@ -62,7 +63,10 @@ pub fn admit<'a>(
         if is_operation(&kind.info) {
             policy::check(objects, &kind.info, object, old, origin).await?;
         }
-        if old.is_some() { Ok(Admitted::default()) } else { admit_new(objects, &kind.info, object, origin).await }
+        let admitted =
+            if old.is_some() { Admitted::default() } else { admit_new(objects, &kind.info, object, origin).await? };
+        space::check(&objects.store.space(), object, old, origin)?;
+        Ok(admitted)
     })
 }
 

@@ -25,7 +25,7 @@ use fluvial_kinds::resource::{Kind, Resource};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 
-use crate::admission::{Origin, places, refused};
+use crate::admission::{Origin, places, refused, space};
 use crate::clock::{SharedClock, begin};
 use crate::defaults;
 use crate::delete::{Deletion, Preconditions, delete_object};
@@ -151,7 +151,7 @@ impl Registrar<'_> {
         if is_resumed || existing.spec.mounts != before.spec.mounts {
             existing.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
         }
-        self.check_places(&existing, Some(&before)).await?;
+        self.admit_dataset(&existing, Some(&before)).await?;
         let mut txn = Txn::replace(existing.key(), revision, self.objects.encode(&existing)?);
         let key = registration_key(self.cluster, &registration.namespace, &registration.name);
         txn.compares.push(unchanged(&key, record.as_ref()));
@@ -171,7 +171,7 @@ impl Registrar<'_> {
     ) -> Result<Option<RegistrationRecord>, ApiError> {
         dataset.metadata.annotations.insert(TRUSTED.to_owned(), "false".to_owned());
         // Check the grants first, so that a refused dataset leaves no new namespace behind.
-        self.check_places(&dataset, None).await?;
+        self.admit_dataset(&dataset, None).await?;
         let namespace = self.namespace(&registration.namespace).await?;
         let names = registration.names(self.cluster);
         let mut free = None;
@@ -199,12 +199,14 @@ impl Registrar<'_> {
         Ok(matches!(done, TxnOutcome::Committed { .. }).then_some(registered))
     }
 
-    /// Checks that the dataset's namespace is granted this cluster and the folders that the dataset names.
-    async fn check_places(&self, dataset: &Dataset, old: Option<&Dataset>) -> Result<(), ApiError> {
+    /// Checks that the dataset's namespace is granted this cluster and the folders that the dataset names, and that
+    /// the hubs have room for it.
+    async fn admit_dataset(&self, dataset: &Dataset, old: Option<&Dataset>) -> Result<(), ApiError> {
         let object = dataset.to_value().map_err(no_json)?;
         let old = old.map(Dataset::to_value).transpose().map_err(no_json)?;
         let checked = places::check(self.objects, &Dataset::INFO, &object, old.as_ref(), Origin::Cluster(self.cluster));
-        checked.await.map_err(|error| refused(Subject::new(&Dataset::INFO, &dataset.metadata.name), error))
+        checked.await.map_err(|error| refused(Subject::new(&Dataset::INFO, &dataset.metadata.name), error))?;
+        Ok(space::check(&self.objects.store.space(), &object, old.as_ref(), Origin::Cluster(self.cluster))?)
     }
 
     /// Creates the namespace if needed and returns a precondition that it is unchanged.

@@ -9,7 +9,7 @@ use fluvial_base::memory::OverBudget;
 use fluvial_kinds::field::{Cause, FieldError, FieldErrors};
 use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
 use fluvial_kinds::resource::KindInfo;
-use fluvial_raft::StoreError;
+use fluvial_raft::{NoSpace, StoreError};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
@@ -317,6 +317,13 @@ impl From<OverBudget> for ApiError {
     fn from(error: OverBudget) -> Self {
         let message = error.to_string();
         if error.can_retry { Self::TooManyRequests { message } } else { Self::TooLargeInMemory { message } }
+    }
+}
+
+impl From<NoSpace> for ApiError {
+    fn from(error: NoSpace) -> Self {
+        let reason = "InsufficientStorage".to_owned();
+        Self::Refused { code: StatusCode::INSUFFICIENT_STORAGE, reason, message: error.to_string() }
     }
 }
 

@@ -15,6 +15,7 @@ pub mod error;
 pub mod hub_registry;
 pub mod keys;
 pub mod own_state;
+pub mod peer_space;
 pub mod peers;
 pub mod reads;
 pub mod recovery;

@@ -21,6 +21,7 @@ impl OwnState {
     pub async fn describe(&self) -> v1::HubState {
         let is_ready = self.store.failure().is_none() && self.store.confirmed_leadership().await.leader.is_some();
         let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), false).await;
+        machine.room = self.store.space().room();
         let leaf = self.credentials.current().bundle.verified(&self.trust_domain);
         machine.certificate = leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after));
         let (version, machine) = (machine.version.clone(), serde_json::json!(machine).to_string().into());

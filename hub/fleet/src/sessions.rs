@@ -142,7 +142,7 @@ fn api_status(error: &ApiError) -> Status {
         400 | 422 | 413 => Status::invalid_argument(message),
         403 => Status::failed_precondition(message),
         409 if matches!(error, ApiError::AlreadyExists(_)) => Status::already_exists(message),
-        409 => Status::aborted(message),
+        409 | 507 => Status::aborted(message),
         _ => Status::unavailable(message),
     }
 }

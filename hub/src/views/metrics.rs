@@ -67,6 +67,10 @@ async fn own(state: &ViewsState, scrape: &mut Scrape) {
     }
     scrape.sample(&families::SESSIONS, &[], state.registry.sessions());
     scrape.sample(&families::REVISION, &[], state.objects.store.revision());
+    if let Some(room) = state.objects.store.space().room() {
+        scrape.sample(&families::DISK_ROOM, &[], room.bytes);
+        scrape.sample(&families::DISK_PRESSURE, &[], u8::from(room.is_low()) + u8::from(room.refuses_writes()));
+    }
     let leadership = state.objects.store.confirmed_leadership().await;
     scrape.sample(&families::HAS_LEADER, &[], u8::from(leadership.leader.is_some()));
     scrape.sample(&families::IS_LEADER, &[], u8::from(leadership.is_self));

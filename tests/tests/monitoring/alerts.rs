@@ -171,6 +171,7 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
     fleet.kill_member("a");
     fleet.disks[0].leave(8);
     until_firing(&["FluvialClusterUnreachable", "FluvialAgentDown", "FluvialDiskAlmostFull"]);
+    until_firing(&["FluvialHubLowOnSpace", "FluvialHubRefusesWrites"]);
     until_firing(&["FluvialStorageUnreachable", "FluvialDatasetsAtRisk"]);
     let said = diagnosis();
     assert!(said.contains("Storage disk: ") && said.contains("dataset default/photos: no copy"), "{said}");

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use fluvial_base::health::Room;
 use fluvial_kinds::catalog::attention;
 use fluvial_kinds::display::age;
 use fluvial_kinds::kinds::BackupRepository;
@@ -122,7 +123,8 @@ async fn show(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
         wait_for_hubs(&kubeconfig, arguments.hubs.unwrap_or(0), arguments.timeout).await?;
     }
     let client = client::connect(kubeconfig.clone()).await?;
-    let hubs = hubs(&client, &kubeconfig).await?;
+    let list = hub_list(&client).await?;
+    let hubs = hubs(&list, &kubeconfig).await;
     // Print each section when it is ready: without a quorum, only the hubs can be shown.
     let mut report = json!({});
     let mut add = |key: &str, title: &str, rows: Vec<Value>| {
@@ -132,6 +134,7 @@ async fn show(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     };
     let sees_hubs = !hubs.is_empty();
     add("hubs", "Hubs", hubs)?;
+    add("disks", "Hubs that are low on space", low_disks(&list))?;
     for (key, title, sql) in SECTIONS {
         let newer = match with_newer_columns(key, sql) {
             Some(sql) => risks::if_known(&client, &sql, CONSISTENCY).await?,
@@ -189,12 +192,25 @@ fn last_success(LastSuccess { what, time, .. }: &LastSuccess) -> String {
     format!("Last {what}: {when}.")
 }
 
-/// The hubs, and whether each answers from here. Empty for a user who may not list them.
-async fn hubs(client: &Client, kubeconfig: &Option<PathBuf>) -> Result<Vec<Value>> {
-    let list = match super::hubs::details(client).await {
-        Err(failure) if failure.code() == Some(403) => Value::Null,
-        list => list?,
+/// What the hubs report about themselves. Null for a user who may not list them.
+async fn hub_list(client: &Client) -> Result<Value> {
+    match super::hubs::details(client).await {
+        Err(failure) if failure.code() == Some(403) => Ok(Value::Null),
+        list => Ok(list?),
+    }
+}
+
+fn low_disks(list: &Value) -> Vec<Value> {
+    let row = |hub: &Value| {
+        let room: Room = serde_json::from_value(hub["machine"]["room"].clone()).ok()?;
+        let finding = room.finding(hub["name"].as_str()?)?;
+        Some(json!({ "name": finding.subject, "reason": finding.problem }))
     };
+    list["items"].as_array().into_iter().flatten().filter_map(row).collect()
+}
+
+/// The hubs, and whether each answers from here.
+async fn hubs(list: &Value, kubeconfig: &Option<PathBuf>) -> Vec<Value> {
     // If the hubs are behind a public address, this machine cannot reach each one, so use the state that they report.
     let is_hidden = !list["publicAddresses"][0].is_null();
     let check = async |hub: &Value| {
@@ -203,7 +219,7 @@ async fn hubs(client: &Client, kubeconfig: &Option<PathBuf>) -> Result<Vec<Value
         let (version, lag) = (&hub["version"], &hub["lag"]);
         json!({ "name": hub["name"], "state": state, "role": role, "address": hub["address"], "version": version, "lag": lag })
     };
-    Ok(futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await)
+    futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await
 }
 
 /// The state of a hub as seen from this machine.
@@ -221,7 +237,10 @@ async fn probe(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
 async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {
     let (deadline, mut waiting) = (Instant::now() + timeout, WaitReason::new());
     loop {
-        let found = async { hubs(&client::connect(kubeconfig.clone()).await?, kubeconfig).await };
+        let found = async {
+            let list = hub_list(&client::connect(kubeconfig.clone()).await?).await?;
+            anyhow::Ok(hubs(&list, kubeconfig).await)
+        };
         let reason = match found.await {
             Ok(hubs) => {
                 let ready = hubs.iter().filter(|hub| hub["state"] == "Ready" && hub["role"] != "learner").count();

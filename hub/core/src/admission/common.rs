@@ -6,7 +6,7 @@ use fluvial_kinds::binding::DatasetUids;
 use fluvial_kinds::field::FieldErrors;
 use fluvial_kinds::kinds::Namespace;
 use fluvial_kinds::resource::{DecodeError, KindInfo, Resource};
-use fluvial_raft::StoreError;
+use fluvial_raft::{NoSpace, StoreError};
 use thiserror::Error;
 
 use crate::objects::ObjectError;
@@ -90,6 +90,8 @@ pub enum AdmissionError {
     Conflict { message: String },
     #[error("{message}")]
     OverQuota { message: String },
+    #[error(transparent)]
+    NoSpace(#[from] NoSpace),
     #[error("reading the referenced objects")]
     Objects(#[from] ObjectError),
     #[error("reading the referenced objects")]
@@ -108,7 +110,9 @@ impl AdmissionError {
             | Self::NotGranted { .. }
             | Self::NoNamespace(_)
             | Self::Decode(_) => true,
-            Self::Conflict { .. } | Self::OverQuota { .. } | Self::Objects(_) | Self::Store(_) => false,
+            Self::Conflict { .. } | Self::OverQuota { .. } | Self::NoSpace(_) | Self::Objects(_) | Self::Store(_) => {
+                false
+            }
         }
     }
 }
@@ -125,6 +129,7 @@ pub fn refused(subject: Subject, error: AdmissionError) -> ApiError {
         | AdmissionError::OverQuota { message } => ApiError::Forbidden { subject: Some(subject), message },
         AdmissionError::NoNamespace(name) => ApiError::NotFound(Subject::new(&Namespace::INFO, &name)),
         AdmissionError::Conflict { message } => ApiError::Conflict { subject, message },
+        AdmissionError::NoSpace(error) => error.into(),
         AdmissionError::Objects(error) => error.into(),
         AdmissionError::Store(error) => error.into(),
         AdmissionError::Decode(error) => ApiError::BadRequest(error.to_string()),

@@ -1,0 +1,90 @@
+//! ① Refuses writes that the hubs' disks have no room for, except those that help to make room.
+
+use fluvial_raft::{NoSpace, Space};
+use serde_json::Value;
+
+use super::common::Origin;
+use crate::stored;
+
+/// The fields of a spec that stop work.
+const STOPS: [&str; 3] = ["cancel", "pause", "suspend"];
+/// How much a write that stops work may add: the field, and its manager.
+const STOP_BYTES: u64 = 1024;
+
+/// Checks that there is room for `object`, which is new or replaces `old`.
+///
+/// # Errors
+/// If a hub lacks the room.
+pub fn check(space: &Space, object: &Value, old: Option<&Value>, origin: Origin<'_>) -> Result<(), NoSpace> {
+    // A part belongs to a migration that is already running.
+    if matches!(origin, Origin::Part { .. }) {
+        return Ok(());
+    }
+    let bytes = size(object);
+    let old_bytes = old.map_or(0, size);
+    let growth = bytes.saturating_sub(old_bytes);
+    let Err(refusal) = space.admit_object(stored::meta(object, "namespace"), bytes, growth) else { return Ok(()) };
+    let is_harmless =
+        |old| bytes < old_bytes || stored::same(object, old) || (growth <= STOP_BYTES && winds_down(object, old));
+    let is_administrator = matches!(origin, Origin::Request { is_administrator: true, .. });
+    if old.is_some_and(is_harmless) || (is_administrator && space.admits_repair(bytes, growth)) {
+        Ok(())
+    } else {
+        Err(refusal)
+    }
+}
+
+/// Whether the write stops an operation or removes a finalizer.
+fn winds_down(object: &Value, old: &Value) -> bool {
+    STOPS.iter().any(|field| object["spec"][field] == true && old["spec"][field] != true)
+        || stored::finalizers(object).len() < stored::finalizers(old).len()
+}
+
+/// About the length of a value's JSON. The `resourceVersion` is not stored, and a request may omit it.
+fn size(value: &Value) -> u64 {
+    match value {
+        Value::String(text) => text.len() as u64 + 3,
+        Value::Array(items) => 3 + items.iter().map(size).sum::<u64>(),
+        Value::Object(fields) => {
+            let is_version = |name: &str, value: &Value| {
+                name == "resourceVersion" && value.as_str().is_some_and(|text| text.len() <= 20)
+            };
+            let stored = fields.iter().filter(|(name, value)| !is_version(name, value));
+            3 + stored.map(|(name, value)| name.len() as u64 + 3 + size(value)).sum::<u64>()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => 6,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::health::Room;
+    use fluvial_raft::PeerSpace;
+    use serde_json::json;
+
+    use super::super::common::References;
+    use super::*;
+
+    #[test]
+    fn without_room_work_can_be_stopped_but_not_started() {
+        let space = Space::default();
+        space.set_peers([(2, PeerSpace::Reported(Room { bytes: -1, ..Room::default() }))].into());
+        let old = json!({ "spec": { "text": "ab" } });
+        let parent = &Default::default();
+        for origin in
+            [Origin::Cluster("a"), Origin::Run { parent }, Origin::Step { references: References::Awaited, parent }]
+        {
+            assert!(check(&space, &old, None, origin).is_err(), "{origin:?}");
+        }
+        for (spec, is_admitted) in [
+            (json!({ "text": "ab" }), true),
+            (json!({ "text": "a" }), true),
+            (json!({ "text": "ab", "cancel": true }), true),
+            (json!({ "text": "cd" }), false),
+            (json!({ "text": "a".repeat(2000), "cancel": true }), false),
+        ] {
+            let checked = check(&space, &json!({ "spec": spec }), Some(&old), Origin::Cluster("a"));
+            assert_eq!(checked.is_ok(), is_admitted, "{spec}");
+        }
+    }
+}

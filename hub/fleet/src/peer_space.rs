@@ -1,0 +1,55 @@
+//! Asks the other hubs for the room on their disks, because a write that one hub admits is stored by all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_model::health::Machine;
+use fluvial_raft::{PeerSpace, Space};
+use futures::future::{BoxFuture, join_all};
+use tonic::Code;
+
+use crate::peers::{Hub, Peers};
+
+/// The pause between two rounds. Meanwhile, the other hubs' catalogs are assumed to grow like this hub's.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Keeps `space` informed, and logs when this hub's own room becomes low. Runs forever.
+pub fn follow(space: Space, peers: Arc<Peers>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut previous = BTreeMap::new();
+        let mut was_low = false;
+        loop {
+            let mut others = peers.hubs();
+            others.retain(|hub| hub.id != peers.own());
+            let answers = join_all(others.iter().map(|hub| ask(&peers, hub))).await;
+            let answers: BTreeMap<u64, PeerSpace> = others.iter().map(|hub| hub.id).zip(answers).collect();
+            // One missed answer may only mean that the hub is busy.
+            let mut known = answers.clone();
+            for (id, answer) in known.iter_mut().filter(|(_, answer)| **answer == PeerSpace::Silent) {
+                *answer = previous.get(id).copied().unwrap_or(PeerSpace::Silent);
+            }
+            space.set_peers(known);
+            previous = answers;
+            let finding = space.room().and_then(|room| room.finding(""));
+            if let Some(finding) = finding.as_ref().filter(|_| !was_low) {
+                tracing::warn!("this hub is low on space: {}; {}", finding.problem, finding.advice);
+            }
+            was_low = finding.is_some();
+            tokio::time::sleep(INTERVAL).await;
+        }
+    })
+}
+
+async fn ask(peers: &Peers, hub: &Hub) -> PeerSpace {
+    match peers.describe(hub).await {
+        Ok(state) => match serde_json::from_slice::<Machine>(&state.machine).ok().and_then(|machine| machine.room) {
+            None => PeerSpace::Older,
+            Some(room) if state.is_ready => PeerSpace::Reported(room),
+            Some(_) => PeerSpace::Silent,
+        },
+        // An older hub has no access rule for this call, and therefore refuses it.
+        Err(status) if status.code() == Code::PermissionDenied => PeerSpace::Older,
+        Err(_) => PeerSpace::Silent,
+    }
+}
