@@ -343,6 +343,17 @@ spec:
                     digested:
                       description: Whether `root` has every file's digest.
                       type: boolean
+                    knownDigests:
+                      description: The digests that the version's last scan took over from the version before it.
+                      type: object
+                      properties:
+                        root:
+                          type: string
+                        missing:
+                          description: At most this many files have no digest.
+                          type: integer
+                          format: int64
+                      x-kubernetes-preserve-unknown-fields: true
                     lacksManifest:
                       description: The version was adopted from a Storage that does not keep it, so its list of files is unknown.
                       type: boolean

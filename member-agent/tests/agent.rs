@@ -74,6 +74,7 @@ impl Bed {
             current_root: None,
             changes: None,
             leaves_objects: false,
+            known_digests: None,
             folders: Default::default(),
         })
     }
@@ -365,6 +366,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         current_root: None,
         changes: None,
         leaves_objects: false,
+        known_digests: None,
         folders: Default::default(),
     };
     let id = bed.hub.assign(Work::Scan(work));

@@ -127,6 +127,7 @@ mod tests {
                 current_root: None,
                 changes: None,
                 leaves_objects: false,
+                known_digests: None,
                 folders: Default::default(),
             })
         };

@@ -3,8 +3,9 @@
 //! A scan keeps its listing for the next scan, which then requests metadata only for new or changed objects, and after
 //! notifications lists only the notified keys. A file is read only if its tag has changed while its size and time have
 //! not, because only a digest can then show a new version. No request is made for metadata that the store lists, or
-//! that a sync has [`copied`].
+//! that a sync has [`copied`]. The digests of unchanged files are [`carried`] over.
 
+mod carried;
 mod copied;
 mod tables;
 
@@ -20,6 +21,8 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use self::carried::Carrier;
+pub use self::carried::Digests;
 pub use self::copied::Copied;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{Detail, Tag};
@@ -59,6 +62,25 @@ pub struct ScanHistory {
     /// another or ends with a slash. If the kept listing belongs to that scan, only these prefixes are listed.
     pub changes: Option<(Root, Vec<String>)>,
     pub copied: Option<Copied>,
+    /// The dataset's generation. Another generation may have other sources.
+    pub generation: i64,
+    /// The digests of the files that the sources had last, whose blocks are in the store, and the generation that they
+    /// belong to.
+    pub digests: Option<(Digests, i64)>,
+}
+
+impl ScanHistory {
+    /// The known digests, if they belong to the scanned sources. `previous` is the kept listing of these sources.
+    fn digests_of_sources(&self, previous: Option<&Listing>) -> Option<Digests> {
+        let (digests, generation) = self.digests?;
+        let was_listed = || previous.is_some_and(|kept| kept.kept_as(&generation_name(generation)).is_some());
+        (generation == self.generation || was_listed()).then_some(digests)
+    }
+}
+
+/// The name that marks a kept listing as one of this generation's sources.
+fn generation_name(generation: i64) -> String {
+    format!("generation {generation}")
 }
 
 /// The result of [`scan_or_list`].
@@ -80,6 +102,8 @@ pub struct Scan {
     pub digested: bool,
     /// The root without digests, if the scan has computed any.
     pub listed_root: Option<Root>,
+    /// The same files with the digests that were carried over from [`ScanHistory::digests`], if there are any.
+    pub carried: Option<Digests>,
     /// Whether the scan has computed a digest that is new since the last scan.
     pub has_rewrites: bool,
     /// A summary of the files that the manifest leaves out or that cannot be read.
@@ -163,7 +187,16 @@ async fn run(
         let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
         let manifests = Manifests { root: built.root, listed: listed_root.transpose()?.unwrap_or(built).root };
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
-        let scan = finish(&described, history.listing.as_deref(), (manifests, built.totals), current, &blocks)?;
+        let carry = |known: Digests| {
+            let last = previous.as_ref().and_then(|kept| kept.kept_as(&known.root.to_string()));
+            if last == Some(manifests) {
+                return Ok(known);
+            }
+            let carrier = Carrier { known, listing: &described, blocks: &blocks };
+            carrier.after_full_scan(previous.as_ref(), history.copied.as_ref())
+        };
+        let carried = history.digests_of_sources(previous.as_ref()).filter(|_| current.is_none()).map(carry);
+        let scan = finish(&described, &history, (manifests, built.totals), current, carried.transpose()?, &blocks)?;
         drop(scratch);
         Ok(Scanned::Complete(Scan { has_rewrites, ..scan }))
     })
@@ -184,18 +217,22 @@ fn totals_if_undescribed(listed: &Listing) -> Result<Option<Totals>, TransferErr
 /// Stores the report, and keeps the listing under every root of its version.
 fn finish(
     listing: &Listing,
-    kept: Option<&Path>,
+    history: &ScanHistory,
     (manifests @ Manifests { root, listed }, totals): (Manifests, Totals),
     current: Option<Root>,
+    carried: Option<Digests>,
     blocks: &BlockStore,
 ) -> Result<Scan, TransferError> {
     let skipped = listing.store_report(blocks)?;
-    if let Some(kept) = kept {
+    let carried = carried.filter(|carried| carried.root != root);
+    if let Some(kept) = &history.listing {
         listing.forget_changes()?;
-        listing.keep(kept, &[root, listed, current.unwrap_or(root)].map(|root| root.to_string()), manifests)?;
+        let roots = [root, listed].into_iter().chain(current).chain(carried.map(|carried| carried.root));
+        let names: Vec<_> = roots.map(|root| root.to_string()).chain([generation_name(history.generation)]).collect();
+        listing.keep(kept, &names, manifests)?;
     }
     let (digested, listed_root) = (current.is_some(), (listed != root).then_some(listed));
-    Ok(Scan { root: current.unwrap_or(root), totals, digested, listed_root, has_rewrites: false, skipped })
+    Ok(Scan { root: current.unwrap_or(root), totals, digested, listed_root, carried, has_rewrites: false, skipped })
 }
 
 /// Completes a scan from a kept listing that has been brought up to date. `before` are the manifests that the listing
@@ -225,7 +262,10 @@ fn patched(
         (built.root == before.root && listing.kept_as(&current.to_string()).is_some())
             || (edits.iter().flatten().take(PAGE).all(is_there) && has_same_files(*current, built.root, blocks))
     });
-    finish(listing, history.listing.as_deref(), (Manifests { root: built.root, listed }, built.totals), current, blocks)
+    let manifests = Manifests { root: built.root, listed };
+    let known = history.digests_of_sources(Some(listing)).filter(|_| current.is_none());
+    let carried = known.map(|known| Carrier { known, listing, blocks }.after_partial_scan(manifests, built.totals));
+    finish(listing, history, (manifests, built.totals), current, carried.transpose()?, blocks)
 }
 
 impl Scanner<'_> {

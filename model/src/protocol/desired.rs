@@ -38,6 +38,7 @@ pub use self::relayed::{RelayedSource, RelayedSources, SHARED_CONNECTIONS, place
 pub use self::watch::{WatchTask, WatchWork};
 pub use crate::endpoint::{Endpoint, KeptVersion, WorkerNodes};
 use crate::engines::EngineWork;
+use crate::kinds::dataset::history::KnownDigests;
 use crate::kinds::{LoadTier, Retention};
 use crate::manifest::{Digest, short_hash};
 use crate::owner::Owner;
@@ -82,6 +83,10 @@ pub struct ScanWork {
     /// have the same files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_root: Option<String>,
+    /// The digests of the files that the sources had last, and the dataset's generation at that time. The scan carries
+    /// over the digests of the files that are unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_digests: Option<(KnownDigests, i64)>,
     /// For a partial scan: the root of the last scan, and the prefixes of the paths that have changed since. An agent
     /// may list everything instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -87,6 +87,7 @@ mod tests {
                 current_root: None,
                 changes: None,
                 leaves_objects: false,
+                known_digests: None,
                 folders: FolderCheck { known: Vec::new(), is_elsewhere, accepts_move },
             });
             assert_eq!(serde_json::from_value::<Work>(serde_json::to_value(&work).unwrap()).unwrap(), work);

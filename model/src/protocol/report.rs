@@ -14,6 +14,7 @@ use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
 use crate::file_report::Summary;
 use crate::kinds::datamigrate::RelocatedTable;
+use crate::kinds::dataset::history::KnownDigests;
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
 use crate::reason::Reason;
@@ -94,6 +95,9 @@ pub struct ScanReport {
     /// Like [`PassResult::listed_as`]. Set if the version has some digests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub listed_as: Option<String>,
+    /// The files of `found` with the digests that the scan has carried over, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known_digests: Option<KnownDigests>,
     /// A file was written since the last scan, but still has the same size and time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_rewrites: bool,

@@ -1,10 +1,11 @@
 //! Scan work: lists a dataset's sources, and gives the hub the manifest of the version that they hold.
 
+use fluvial_model::kinds::dataset::history::KnownDigests;
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
 use fluvial_model::protocol::report::{Problem, Report, ScanReport, Version};
 use fluvial_model::reason::Reason;
 use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::scan::{Copied, Scanned, scan_or_list};
+use fluvial_transfer::scan::{Copied, Digests, Scanned, scan_or_list};
 use fluvial_transfer::{Access, ScanHistory, TransferError};
 use tokio_util::sync::CancellationToken;
 
@@ -48,7 +49,8 @@ impl ScanTasks {
         let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
         let copied = Some(Copied { journal: self.journal.clone(), jobs });
         let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
-        let history = ScanHistory { listing, current, changes, copied };
+        let digests = if listing.is_some() { Box::pin(self.known_digests(work)).await } else { None };
+        let history = ScanHistory { listing, current, changes, copied, generation: work.generation, digests };
         // After a failure, check that the sources answer before taking a permit. A scan of an unreachable source would
         // hold the permit for as long as its store retries, and delay other scans.
         if has_failed {
@@ -76,6 +78,9 @@ impl ScanTasks {
             }
         };
         blocks::push(&self.core.link, &self.core.blocks, found.root).await?;
+        if let Some(carried) = found.carried {
+            blocks::push(&self.core.link, &self.core.blocks, carried.root).await?;
+        }
         blocks::push_report(&self.core.link, &self.core.blocks, &found.skipped).await?;
         let totals = report::totals(found.totals);
         let version = Version { root: found.root.to_string(), totals, digested: found.digested };
@@ -86,12 +91,25 @@ impl ScanTasks {
             listed: None,
             has_rewrites: found.has_rewrites,
             listed_as: found.listed_root.map(|root| root.to_string()),
+            known_digests: found.carried.map(|it| KnownDigests { root: it.root.to_string(), missing: it.missing }),
             problem: None,
             skipped: found.skipped.line(),
             files: found.skipped.non_empty(),
             folders: self.core.find_folders(&work.folders, &work.sources).await?,
             top_mode,
         }))
+    }
+
+    /// Fetches the manifest whose digests the scan can carry over. The scan goes on without it if it is lost.
+    async fn known_digests(&self, work: &ScanWork) -> Option<(Digests, i64)> {
+        let (KnownDigests { root, missing }, generation) = work.known_digests.as_ref()?;
+        if work.current_root.as_ref() != Some(root)
+            && let Err(error) = self.core.pulled_all(std::slice::from_ref(root), work.changes.is_some()).await
+        {
+            tracing::warn!(root, ?error, "cannot fetch a manifest, so the scan does not keep its digests");
+            return None;
+        }
+        Some((Digests { root: root.parse().ok()?, missing: *missing }, *generation))
     }
 
     /// Waits for a node's scan of a directory that the cluster's nodes have but this agent does not.

@@ -23,6 +23,12 @@ impl Tag {
         self.0.rsplit_once('@').is_some_and(|(_, time)| time.parse::<i64>().is_ok())
     }
 
+    /// Whether the file's modification time is the time at which the store itself recorded the last write: the upload
+    /// time in an object's revision, or the change time in a local file's tag. No program has set such a time back.
+    pub(crate) fn confirms_time(&self, File { size, mtime_ns, .. }: &File) -> bool {
+        self.0.ends_with(&format!("@{mtime_ns}")) || self.0.starts_with(&format!("{size}-{mtime_ns}-{mtime_ns}-"))
+    }
+
     /// Splits the `VERSION-SIZE` of an object store.
     pub(super) fn version_and_size(&self) -> Option<(&str, u64)> {
         let (version, size) = self.0.rsplit_once('-')?;

@@ -2,10 +2,10 @@
 //!
 //! A record is used only if it has the listed revision, so the manifest is the same as with requests.
 
-use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::{Digest, Entry};
 
 use crate::backend::Detail;
-use crate::records::listing::Listed;
+use crate::records::listing::{Listed, tag_in};
 use crate::{Journal, TransferError};
 
 /// The jobs of a journal that have copied the scanned sources.
@@ -22,6 +22,22 @@ impl std::fmt::Debug for Copied {
 }
 
 impl Copied {
+    /// Whether a described file had this digest when the jobs read it or, after a cutover, wrote it, and still has the
+    /// same tag. Returns `None` if no job has recorded a file of this size, time and mode.
+    pub(super) fn confirms(&self, row: &Listed, digest: Option<Digest>) -> Result<Option<bool>, TransferError> {
+        let mut verdict = None;
+        for job in &self.jobs {
+            let done = self.journal.done_file(job, &row.path)?;
+            if let Some(done) = done.filter(|done| done.entry.without_digest() == row.entry) {
+                if [&done.source_tag, &done.target_tag].map(tag_in).contains(&tag_in(&row.tag)) {
+                    return Ok(Some(done.entry.digest() == digest));
+                }
+                verdict = Some(false);
+            }
+        }
+        Ok(verdict)
+    }
+
     /// If a job has recorded a listed object as a file, fills in the row's metadata and replaces its tag with its
     /// revision.
     pub(super) fn describe(&self, row: &mut Listed) -> Result<(), TransferError> {

@@ -13,7 +13,7 @@ use crate::uri::redacted;
 table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
-    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at]],
+    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [lacks_digests, namespace, name]],
     fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
@@ -47,6 +47,10 @@ table! {
             = status.protection.as_ref().is_some_and(|it| it.drain_stalled);
         queue_problem: Text "Why the queue of a source's change notifications cannot be read."
             = status.conditions.iter().find(|it| it.kind == crate::kinds::dataset::QUEUE_READABLE && it.status == crate::meta::ConditionStatus::False).map(|it| &it.message);
+        lacks_digests: Integer "1 if a search by digest can miss its files: some have no digest, or it was never scanned."
+            = status.digests().is_none_or(|digests| digests.missing > 0);
+        files_root: Text "The root of the manifest that `files` shows. It may have more digests than `root`."
+            = status.digests().map(|digests| digests.root);
     }
 }
 

@@ -376,6 +376,13 @@ impl DatasetStatus {
         self.current_version().into_iter().chain(self.versions.iter().rev()).find(|it| it.listing == listing)
     }
 
+    /// The manifest of the current files that has the most digests; `None` before the first scan.
+    #[must_use]
+    pub fn digests(&self) -> Option<history::KnownDigests> {
+        let carried = self.current_version().and_then(|version| version.known_digests.as_ref());
+        Some(history::KnownDigests::choose(self.root.as_ref()?, self.digested, self.files, carried))
+    }
+
     /// The version that the sources had when they were last listed.
     #[must_use]
     pub fn version_at_sources(&self) -> Option<&Version> {

@@ -136,6 +136,9 @@ pub fn record_rewrite(status: &mut DatasetStatus) {
 /// is read.
 pub fn record(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
     let number = add_alias(status, found);
+    // Digests that were carried over hold only for the files that their scan saw. An equal listing does not prove that
+    // these are the same files.
+    status.versions.iter_mut().filter(|it| it.number == number).for_each(|version| version.known_digests = None);
     if let Some(version) = status.versions.iter_mut().find(|it| it.number == number && found.manifest.digested) {
         if let Some(alias) = version.aliases.iter_mut().find(|alias| **alias == found.manifest.root) {
             std::mem::swap(alias, &mut version.root);

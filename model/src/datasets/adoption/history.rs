@@ -98,6 +98,7 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
         aliases,
         tags: Vec::new(),
         in_use: false,
+        known_digests: None,
         lacks_manifest: !has_manifest,
         ..described.clone()
     };

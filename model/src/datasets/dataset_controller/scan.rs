@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use super::context::{Inputs, Plan, WorkById, condition, key, report};
 use super::{eligible, first_sync, rescan, runtimes, scanners, writes};
 use crate::copies::versions::{self, Found};
+use crate::kinds::dataset::history::{KnownDigests, listing_hash};
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, DatasetSpec, DatasetStatus};
 use crate::meta::ConditionStatus;
@@ -82,6 +83,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         sources,
         allow_empty: writes::access(&dataset.spec.access_modes) != writes::WriteAccess::None,
         current_root: if has_digests { next.status.root.clone() } else { None },
+        known_digests: digests_at_sources(&next.status).map(|known| (known, next.status.observed_generation)),
         changes,
         leaves_objects: first_sync::leaves_objects(inputs, &next.status),
         folders: FolderCheck::default(),
@@ -96,6 +98,13 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
 /// Whether the dataset has a version that was listed from the sources in its current spec.
 fn has_current_version(dataset: &Dataset, status: &DatasetStatus) -> bool {
     status.observed_generation == dataset.metadata.generation && status.root.is_some()
+}
+
+/// The digests of the files that the sources had when they were last listed, if any are known.
+fn digests_at_sources(status: &DatasetStatus) -> Option<KnownDigests> {
+    let version = status.version_at_sources().filter(|version| !version.lacks_manifest)?;
+    let known = if version.number == status.version { status.digests()? } else { version.digests() };
+    (known.missing < version.files || listing_hash(&known.root) != version.listing).then_some(known)
 }
 
 /// Assigns the scan to each cluster in turn, and stops at the first cluster that has not failed permanently.
@@ -232,6 +241,12 @@ fn record_version(
     }
     status.observed_generation = dataset.metadata.generation;
     status.scanned_root = Some(version.root.clone());
+    if report.known_digests.is_some() {
+        let number = status.version_at_sources().map(|scanned| scanned.number);
+        if let Some(scanned) = status.versions.iter_mut().find(|it| Some(it.number) == number) {
+            scanned.known_digests.clone_from(&report.known_digests);
+        }
+    }
     status.top_mode = report.top_mode;
     status.report.clone_from(&report.files);
     status.source_cluster = Some(cluster.clone());

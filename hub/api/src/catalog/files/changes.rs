@@ -83,10 +83,10 @@ impl Side {
     /// A manifest with digests shares no page with a manifest without digests, so comparing them would read both in
     /// full. If only `version` has digests, its first manifest is compared instead, as long as the hubs still have it.
     fn new(reading: &Reading, version: &Version, other: &Version) -> Result<Self, HashError> {
-        let root = version.root.parse()?;
+        let root = version.digests().root.parse()?;
         let alias = if version.digested && !other.digested { version.aliases.first() } else { None };
         let alias = alias.and_then(|it| it.parse::<Root>().ok()).filter(|it| reading.node(it.block()).is_ok());
-        Ok(Self { root, compared: alias.unwrap_or(root) })
+        Ok(Self { root, compared: alias.unwrap_or(version.root.parse()?) })
     }
 
     /// Completes an entry of the compared manifest with its digest, if the version has digests. Returns `None` for a

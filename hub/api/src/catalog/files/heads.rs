@@ -9,7 +9,7 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::CatalogReader;
 use rusqlite::{OptionalExtension as _, Row};
 
-const SELECT: &str = "SELECT namespace, name, version, root FROM datasets";
+const SELECT: &str = "SELECT namespace, name, version, files_root FROM datasets";
 
 /// A dataset's namespace and name.
 pub(super) type DatasetName = (String, String);

@@ -155,7 +155,7 @@ impl Search {
         }
         let status = self.reading.status(&head.name)?;
         let versions = self.scope.versions("version", head, &status)?;
-        Ok(versions.iter().rev().map(|it| (head.version(Some(it.number)), it.root.clone())).collect())
+        Ok(versions.iter().rev().map(|it| (head.version(Some(it.number)), it.digests().root)).collect())
     }
 
     fn first_below(&mut self, top: BlockHash) -> Result<Option<(String, Entry)>, ReadError> {

@@ -28,6 +28,9 @@ pub struct Version {
     /// Whether `root` has every file's digest.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub digested: bool,
+    /// The digests that the version's last scan took over from the version before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub known_digests: Option<KnownDigests>,
     /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_manifest: bool,
@@ -49,6 +52,26 @@ pub struct Version {
     /// The jobs that wrote the version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub made_by: Vec<Producer>,
+}
+
+/// A manifest of a version's files with all digests that are known. Only the catalog reads it. It is not a name of the
+/// version, because which digests are known depends on the dataset's past.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KnownDigests {
+    pub root: String,
+    /// At most this many files have no digest.
+    pub missing: u64,
+}
+
+impl KnownDigests {
+    /// Chooses between a version's own manifest and the one that a scan has `carried` over.
+    pub(super) fn choose(root: &str, is_digested: bool, files: u64, carried: Option<&Self>) -> Self {
+        match carried {
+            Some(carried) if !is_digested => carried.clone(),
+            _ => Self { root: root.to_owned(), missing: if is_digested { 0 } else { files } },
+        }
+    }
 }
 
 /// When the copies of a CopyRule had a version, and for how long they keep it afterwards.
@@ -82,6 +105,12 @@ pub fn listing_hash(root: &str) -> String {
 }
 
 impl Version {
+    /// The manifest of this version that has the most digests.
+    #[must_use]
+    pub fn digests(&self) -> KnownDigests {
+        KnownDigests::choose(&self.root, self.digested, self.files, self.known_digests.as_ref())
+    }
+
     /// The version's root, followed by its aliases.
     pub fn roots(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.root).chain(&self.aliases).map(String::as_str)

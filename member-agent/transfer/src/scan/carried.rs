@@ -1,0 +1,114 @@
+//! Carries the digests of unchanged files over to the version that a scan has found.
+//!
+//! The result is a second manifest, so the version's own root does not depend on what was known before.
+//!
+//! Invariant: an equal size and time are not enough. A file keeps its digest only if its tag shows that it has not been
+//! written since.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use fluvial_base::manifest::{Entry, File, RelativePath, Root, Totals, diff, lookup, walk};
+
+use super::copied::Copied;
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::scope::MAX_CHANGES;
+use crate::records::listing::{Listed, Listing, Rows};
+use crate::{BlockStore, TransferError};
+
+/// A manifest in which some or all files have digests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Digests {
+    pub root: Root,
+    /// At most this many files have no digest.
+    pub missing: u64,
+}
+
+/// Adds the `known` digests to the files of a scan's `listing`.
+pub(super) struct Carrier<'a> {
+    pub(super) known: Digests,
+    pub(super) listing: &'a Listing,
+    pub(super) blocks: &'a BlockStore,
+}
+
+impl Carrier<'_> {
+    /// Carries the digests over after a full listing. `previous` is the listing of the scan before.
+    pub(super) fn after_full_scan(
+        &self,
+        previous: Option<&Listing>,
+        copied: Option<&Copied>,
+    ) -> Result<Digests, TransferError> {
+        let mut previous = previous.map(Rows::of);
+        self.build(|row, known| {
+            let before = previous.as_mut().and_then(|rows| rows.seek(&row.path).ok()?);
+            if before.is_some_and(|before| before.tag == row.tag) {
+                return Ok(true);
+            }
+            // A sync has read the file, but no scan has seen it in this state.
+            let is_as_copied = copied.map(|copied| copied.confirms(row, known.digest())).transpose()?.flatten();
+            Ok(is_as_copied.unwrap_or_else(|| matches!(&row.entry, Entry::File(file) if row.tag.confirms_time(file))))
+        })
+    }
+
+    /// Carries the digests over after a scan that has updated the listing of the known files in place. Such a scan has
+    /// itself read every file that has a new tag but the same size, time and mode.
+    pub(super) fn after_partial_scan(&self, found: Manifests, totals: Totals) -> Result<Digests, TransferError> {
+        self.patch(found, totals)?.map_or_else(|| self.build(|_, _| Ok(true)), Ok)
+    }
+
+    fn build(
+        &self,
+        mut is_unchanged: impl FnMut(&Listed, &Entry) -> Result<bool, TransferError>,
+    ) -> Result<Digests, TransferError> {
+        // If a block cannot be read, the remaining files get no digests, and are counted as such.
+        let mut known = walk(self.known.root, self.blocks.getter()).map_while(Result::ok).peekable();
+        let mut missing = 0;
+        let built = self.listing.build(self.blocks, |row| {
+            while known.next_if(|(path, _)| *path < row.path).is_some() {}
+            let entry = match known.next_if(|(path, _)| *path == row.path) {
+                Some((_, before)) if can_complete(&before, &row) && is_unchanged(&row, &before)? => before,
+                _ => row.entry,
+            };
+            missing += u64::from(lacks_digest(&entry));
+            Ok(entry)
+        })?;
+        Ok(Digests { root: built.root, missing })
+    }
+
+    /// Rewrites only the blocks that have changed. Returns `None` if the manifest must be built anew.
+    fn patch(&self, found: Manifests, totals: Totals) -> Result<Option<Digests>, TransferError> {
+        let Some(changed) = self.listing.changed(MAX_CHANGES)? else { return Ok(None) };
+        let mut paths: BTreeSet<RelativePath> = changed.into_iter().collect();
+        let get = self.blocks.getter();
+        // Add the files that earlier scans have read, because the hub may not have received those scans' reports.
+        let compared = diff(found.listed, found.root, &get, &mut |difference| {
+            paths.insert(difference.path);
+            if paths.len() > MAX_CHANGES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        if compared != Ok(ControlFlow::Continue(())) {
+            return Ok(None);
+        }
+        let mut missing = self.known.missing;
+        let mut edits = Vec::new();
+        for path in paths {
+            let Ok(before) = lookup(self.known.root, &path, &get) else { return Ok(None) };
+            let before = before.map(|item| item.entry());
+            missing = missing.saturating_sub(u64::from(before.as_ref().is_some_and(lacks_digest)));
+            let entry =
+                self.listing.get(&path)?.map(|row| before.filter(|it| can_complete(it, &row)).unwrap_or(row.entry));
+            missing = missing.saturating_add(u64::from(entry.as_ref().is_some_and(lacks_digest)));
+            edits.push((path, entry));
+        }
+        let built = self.blocks.patch(self.known.root, &edits).filter(|built| built.totals == totals);
+        Ok(built.map(|built| Digests { root: built.root, missing }))
+    }
+}
+
+/// Whether `before` is the listed file with a digest added. A row has no tag if the scan could not read the file.
+fn can_complete(before: &Entry, row: &Listed) -> bool {
+    before.digest().is_some() && before.without_digest() == row.entry && !row.tag.0.is_empty()
+}
+
+fn lacks_digest(entry: &Entry) -> bool {
+    matches!(entry, Entry::File(File { digest: None, .. }))
+}
