@@ -202,7 +202,7 @@ impl Export {
     async fn run(&self, mut summary: Summary) -> Result<Bytes, ApiError> {
         for table in TABLES {
             let condition = match table.name {
-                "files" if summary.all_versions => " WHERE version > 0",
+                "files" | "directories" if summary.all_versions => " WHERE version > 0",
                 // This table has rows only in a query that names two versions.
                 "file_changes" => continue,
                 _ => "",

@@ -31,6 +31,7 @@ pub const TABLES: &[Table] = &[
     datasets::SOURCES,
     history::VERSIONS,
     files::FILES,
+    files::DIRECTORIES,
     files::FILE_CHANGES,
     history::LINEAGE,
     usage::USAGE,

@@ -209,7 +209,7 @@ impl FilterViews {
             return false;
         }
         match contract(table) {
-            // `files` and `file_changes` filter their rows themselves.
+            // The tables that are computed from manifests filter their rows themselves.
             Some(known) if !known.stored => true,
             Some(known) if !in_main => column.is_empty() || known.columns.iter().any(|one| one.name == column),
             // A count over a subquery or CTE reads no column.

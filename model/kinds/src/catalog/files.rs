@@ -1,8 +1,8 @@
-//! ② The tables that are computed from manifests: files, and their changes between two versions.
+//! ② The tables that are computed from manifests: files, directories, and the changes between two versions.
 
 use std::sync::Arc;
 
-use fluvial_base::manifest::Entry;
+use fluvial_base::manifest::{Entry, Totals};
 use jiff::Timestamp;
 
 use super::declare::computed_table;
@@ -22,6 +22,15 @@ pub struct FileRow {
     pub version: Arc<VersionName>,
     pub path: String,
     pub entry: Entry,
+}
+
+/// A row of `directories`.
+#[derive(Debug, Hash)]
+pub struct DirectoryRow {
+    pub version: Arc<VersionName>,
+    pub path: String,
+    pub depth: u32,
+    pub totals: Totals,
 }
 
 /// A row of `file_changes`.
@@ -46,6 +55,24 @@ computed_table! {
         modified_at: Time "The modification time; null for a link." = modified(&row.entry);
         digest: Text "The BLAKE3 hash of the contents, in hex; null until the file is copied." = digest(&row.entry);
         link_target: Text "What a symbolic link points to." = link_target(&row.entry);
+    }
+}
+
+computed_table! {
+    DIRECTORIES = "directories",
+    "The directories of each dataset, with the totals of all that lies below them. Versions are chosen as in `files`.",
+    |row: &DirectoryRow| {
+        namespace: Text "The dataset's namespace." = &row.version.namespace;
+        dataset: Text "The dataset's name." = &row.version.dataset;
+        version: Integer "The version's number. `=` and `IN` also take a tag or a root." = row.version.number;
+        path: Text "The path in the dataset, without a slash at either end; empty for the dataset itself." = &row.path;
+        name: Text "The last part of the path." = row.path.rsplit('/').next();
+        parent: Text "The path of the directory above; null for the dataset itself."
+            = (row.depth > 0).then(|| row.path.rsplit_once('/').map_or("", |(parent, _)| parent));
+        depth: Integer "The number of parts in the path: 1 for a top directory." = row.depth;
+        files: Integer "The number of files and symbolic links below it, at any depth." = row.totals.files;
+        directories: Integer "The number of directories below it, at any depth." = row.totals.dirs;
+        bytes: Integer "The size of the files below it, at any depth." = row.totals.bytes;
     }
 }
 

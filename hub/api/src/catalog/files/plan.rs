@@ -51,6 +51,10 @@ pub(super) fn is_version(column: &str) -> bool {
     column.ends_with("version")
 }
 
+fn is_number(column: &str) -> bool {
+    is_version(column) || column == "depth"
+}
+
 /// The `idxNum` that marks a plan whose statement reads a version column but passes no condition on a version to the
 /// scan.
 pub(super) const READS_UNCHOSEN_VERSION: c_int = 1;
@@ -72,9 +76,9 @@ fn test(column: &str, operator: &Op) -> Option<Test> {
         _ => return None,
     };
     let narrows = match test {
-        Test::Like | Test::Glob => ["path", "name"].contains(&column),
-        _ if is_version(column) => true,
-        Test::Equal => ["namespace", "dataset", "path", "name", "digest"].contains(&column),
+        Test::Like | Test::Glob => ["path", "name", "parent"].contains(&column),
+        _ if is_number(column) => true,
+        Test::Equal => ["namespace", "dataset", "path", "name", "parent", "digest"].contains(&column),
         _ => test == Test::NotEqual && ["namespace", "dataset"].contains(&column),
     };
     narrows.then_some(test)
@@ -119,7 +123,7 @@ pub(super) fn choose(table: &Table, info: &mut IndexInfo) -> rusqlite::Result<()
 /// SQLite would split an `OR` into several scans, and then compare a tag with the version's number itself.
 fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
     let is_fixed = |column: &str| terms.contains(&(column, Test::Equal));
-    let is_lookup = ["path", "name", "digest"].into_iter().any(is_fixed);
+    let is_lookup = ["path", "name", "parent", "digest"].into_iter().any(is_fixed);
     let has_pattern = terms.iter().any(|(_, test)| matches!(test, Test::Like | Test::Glob));
     if terms.iter().any(|(column, test)| *test == Test::Later && !is_fixed(column)) {
         return (if is_lookup { 1e40 } else { 1e45 }, 1_000_000);
@@ -153,7 +157,8 @@ pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite:
             Some(ValueRef::Null) => return Ok(None),
             Some(ValueRef::Text(text)) => String::from_utf8_lossy(text).into_owned(),
             // Leave the comparison of a text column with a value of another type to SQLite.
-            Some(_) if !is_version(column) => continue,
+            Some(_) if !is_number(column) => continue,
+            Some(ValueRef::Blob(_)) if !is_version(column) => continue,
             Some(ValueRef::Blob(_)) => return Ok(None),
             Some(ValueRef::Integer(number)) => number.to_string(),
             Some(ValueRef::Real(number)) => number.to_string(),

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use fluvial_kinds::catalog::files::VersionName;
 use fluvial_kinds::kinds::DatasetStatus;
 use fluvial_kinds::kinds::dataset::history::Version;
 use fluvial_kinds::kinds::dataset::reference::UnknownVersion;
@@ -88,6 +89,16 @@ impl Scope {
 
     pub fn asks_for(&self, column: &str) -> bool {
         self.conditions.on(column).next().is_some()
+    }
+
+    /// The versions of a dataset that the conditions on `version` choose, newest first, with the roots to read.
+    pub fn manifests(&mut self, head: &Head) -> Result<Vec<(Arc<VersionName>, String)>, Failure> {
+        if !self.asks_for("version") {
+            return Ok(head.root.iter().map(|root| (head.version(head.number), root.clone())).collect());
+        }
+        let status = self.reading.status(&head.name)?;
+        let versions = self.versions("version", head, &status)?;
+        Ok(versions.iter().rev().map(|it| (head.version(Some(it.number)), it.digests().root)).collect())
     }
 
     /// The versions of a dataset that meet the conditions on `column`.

@@ -8,7 +8,6 @@ use fluvial_kinds::catalog::Table;
 use fluvial_kinds::catalog::files::{FILES, FileRow, VersionName};
 use regex::Regex;
 
-use super::heads::Head;
 use super::index::{Candidates, Key};
 use super::patterns;
 use super::plan::{Conditions, Test};
@@ -135,7 +134,7 @@ impl Scan for Search {
                 let top = root.parse::<BlockHash>().map_err(|error| self.reading.unreadable(&version, &error))?;
                 (version, self.first_below(top))
             } else if let Some(head) = self.scope.next_dataset()? {
-                self.versions = self.versions_of(&head)?;
+                self.versions = self.scope.manifests(&head)?;
                 continue;
             } else {
                 return Ok(None);
@@ -149,15 +148,6 @@ impl Scan for Search {
 }
 
 impl Search {
-    fn versions_of(&mut self, head: &Head) -> Result<Vec<(Arc<VersionName>, String)>, Failure> {
-        if !self.scope.asks_for("version") {
-            return Ok(head.root.iter().map(|root| (head.version(head.number), root.clone())).collect());
-        }
-        let status = self.reading.status(&head.name)?;
-        let versions = self.scope.versions("version", head, &status)?;
-        Ok(versions.iter().rev().map(|it| (head.version(Some(it.number)), it.digests().root)).collect())
-    }
-
     fn first_below(&mut self, top: BlockHash) -> Result<Option<(String, Entry)>, ReadError> {
         if self.can_skip(&top, false) {
             return Ok(None);

@@ -317,3 +317,41 @@ async fn a_scan_without_matches_ends_at_the_time_limit() {
     let answer = fleet.ask("SELECT * FROM files WHERE name = 'y'").await;
     assert!(matches!(answer, Err(QueryError::Limit { .. })), "{answer:?}");
 }
+
+#[tokio::test]
+async fn directories_equal_a_full_scan_and_read_only_the_blocks_that_they_need() {
+    let mut fleet = Fleet::start().await;
+    let mut tree: Files = (0..10_000).map(|n| (format!("ids/{n:05}/image.jpg"), n)).collect();
+    tree.extend((0..5000).map(|n| (format!("flat/{n}"), 1)));
+    tree.extend(files(&[("top", 1), ("A/b/c/x", 2), ("a/b/y", 3), ("a-b/é/z", 4), ("ids/05000-b/deep/x", 5)]));
+    fleet.push("a", &tree, false).await;
+    let sql = "SELECT path, files, directories, bytes FROM directories WHERE depth < 2";
+    let expected = ",15005,10011,50000015 A,1,2,2 a,1,1,3 a-b,1,1,4 flat,5000,0,5000 ids,10001,10002,49995005";
+    assert_eq!(fleet.ask(sql).await.unwrap().replace('"', ""), expected);
+    for (condition, most) in [
+        ("depth = 1", 1),
+        ("depth < 1.5", 1),
+        ("depth IN (0, '1')", 1),
+        ("parent = ''", 1),
+        ("path = ''", 1),
+        ("path LIKE 'fl%'", 1),
+        ("path LIKE 'a/%'", 4),
+        ("path GLOB 'a*'", 3),
+        ("parent LIKE 'A/b'", 4),
+        ("path = 'a-b/é' OR parent = 'A'", 3),
+        ("path = 'ids/05000'", 4),
+        ("parent = 'ids/05000-b'", 5),
+        ("path LIKE 'IDS/0500%'", 6),
+        ("path LIKE '%/deep'", 100),
+        ("depth > 2 AND depth < 'text' AND depth < x'00'", 100),
+        ("path = 'A/B' COLLATE NOCASE", 100),
+    ] {
+        let all = format!("WITH d AS MATERIALIZED (SELECT * FROM directories) SELECT * FROM d WHERE {condition}");
+        let expected = fleet.ask(&all).await.unwrap();
+        fleet.reads();
+        let found = fleet.ask(&format!("SELECT * FROM directories WHERE {condition}")).await.unwrap();
+        assert!(found == expected && !found.is_empty(), "{condition}: {found} instead of {expected}");
+        let reads = fleet.reads();
+        assert!(reads <= most, "{condition}: {reads} blocks");
+    }
+}
