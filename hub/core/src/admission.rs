@@ -247,7 +247,7 @@ pub async fn deletion_side_effect(
     let binding = stored.and_then(|kv| RoleBinding::from_bytes(&kv.value).ok());
     let is_owned =
         |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
-    let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name")).await?;
+    let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name"), meta("uid")).await?;
     if binding.is_some_and(is_owned) {
         ops.push(Op::Delete { key });
     }

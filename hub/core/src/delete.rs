@@ -4,8 +4,8 @@
 //! system namespaces cannot be deleted; uid and resourceVersion preconditions hold atomically with the deletion.
 
 use fluvial_base::store::{Revision, Txn, TxnOutcome};
-use fluvial_kinds::kinds::Namespace;
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
+use fluvial_kinds::kinds::{Dataset, Namespace};
 use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
@@ -99,6 +99,9 @@ pub fn delete_object<'a>(
                     TxnOutcome::Conflict { .. } => continue,
                 }
             };
+            if gone && !deletion.dry_run && admission::is::<Dataset>(&kind.info) {
+                Box::pin(crate::usage::settle_dataset(objects, namespace, name, stored::meta(&object, "uid"))).await;
+            }
             stored::stamp(kind, &mut object, revision);
             return Ok(if gone { DeleteOutcome::Gone(object) } else { DeleteOutcome::Marked(object) });
         }

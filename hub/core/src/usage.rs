@@ -1,5 +1,7 @@
-//! ⑦ Stores the usage records of datasets, which sum up the reads that agents report, and deletes the records with
-//! their dataset.
+//! ⑦ Stores the usage records of datasets, which sum up the reads that agents report. The records follow a dataset
+//! that is renamed, and are deleted with it.
+
+mod renames;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +15,7 @@ use fluvial_raft::{Consistency, ListRequest, StoreError};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 
+pub use self::renames::record_rename;
 use crate::objects::{Objects, PAGE, visit_all};
 use crate::status::{ApiError, Subject};
 use crate::stored::{MAX_ATTEMPTS, too_busy};
@@ -40,31 +43,37 @@ pub fn record<'a>(objects: &'a Objects, cluster: &'a str, batch: &'a Batch) -> B
 }
 
 async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, was_read: bool) -> Result<(), ApiError> {
-    let key = prefix_of(&of.namespace, &of.name) + cluster;
     for _ in 0..MAX_ATTEMPTS {
-        let found = match objects.get::<Dataset>(&of.namespace, &of.name, Consistency::Linearizable).await {
+        let found = match renames::resolve(objects, of.clone(), Consistency::Linearizable).await {
             // A dataset that cannot be decoded must not hold up the others.
             Err(error) if error.is_permanent() => None,
-            found => found?.map(|stored| (stored.object.metadata, stored.revision)),
+            found => found?,
         };
-        let Some((dataset, revision)) = found.filter(|(dataset, _)| dataset.uid == of.uid) else {
-            return Ok(());
-        };
+        let Some((dataset, revision)) = found else { return Ok(()) };
         if !was_read && !expires_when_idle(objects, &dataset).await? {
             return Ok(());
         }
+        if dataset.uid != of.uid {
+            // Move the record of the earlier name first, because it may have counted this batch.
+            Box::pin(settle_all(objects, prefix_of(&of.namespace, &of.name))).await?;
+        }
+        let key = prefix_of(&dataset.namespace, &dataset.name) + cluster;
         let stored = objects.store.get(&key, Consistency::Stale).await?;
-        let known = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value)).filter(|usage| usage.uid == of.uid);
-        let dataset_key = Dataset::INFO.key(&of.namespace, &of.name);
+        let known = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value));
+        if let Some(record) = &stored
+            && known.as_ref().is_some_and(|usage| usage.uid != dataset.uid)
+        {
+            // The record belongs to an earlier dataset of this name. It is replaced only if it cannot be moved.
+            Box::pin(settle(objects, record)).await?;
+        }
+        let known = known.filter(|usage| usage.uid == dataset.uid);
+        let dataset_key = Dataset::INFO.key(&dataset.namespace, &dataset.name);
         let still_exists = known.is_none().then_some(Compare::UnchangedSince { key: dataset_key, revision });
         let mut usage = known.unwrap_or_else(|| Usage::new(&dataset, cluster));
-        if !usage.add(&dataset, batch) {
+        if !usage.add(&dataset, &of.uid, batch) {
             return Ok(());
         }
-        let mut txn = match stored {
-            Some(kv) => Txn::replace(kv.key, kv.mod_revision, usage.to_bytes()),
-            None => Txn::create(&key, usage.to_bytes()),
-        };
+        let mut txn = writing(&key, stored, &usage);
         txn.compares.extend(still_exists);
         if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
             return Ok(());
@@ -83,39 +92,114 @@ async fn expires_when_idle(objects: &Objects, dataset: &ObjectMeta) -> Result<bo
     Ok(found)
 }
 
-/// The operations that delete a dataset's usage records, for the transaction that deletes the dataset.
-pub(crate) async fn deletions(objects: &Objects, namespace: &str, name: &str) -> Result<Vec<Op>, StoreError> {
-    let (prefix, limit) = (prefix_of(namespace, name), Some(DELETED_AT_ONCE));
-    let request = ListRequest { prefix, limit, consistency: Consistency::Stale, ..ListRequest::default() };
-    Ok(objects.store.list(request).await?.items.into_iter().map(|kv| Op::Delete { key: kv.key }).collect())
+/// The operations that delete a dataset's usage records, for the transaction that deletes the dataset. The records of
+/// a renamed dataset stay until [`settle_dataset`] moves them.
+pub(crate) async fn deletions(
+    objects: &Objects,
+    namespace: &str,
+    name: &str,
+    uid: &str,
+) -> Result<Vec<Op>, StoreError> {
+    if renames::successor(objects, uid).await?.is_some() {
+        return Ok(Vec::new());
+    }
+    let prefix = prefix_of(namespace, name);
+    let request =
+        ListRequest { prefix, limit: Some(DELETED_AT_ONCE), consistency: Consistency::Stale, ..ListRequest::default() };
+    let is_own = |kv: &KeyValue| Usage::from_bytes(&kv.value).is_none_or(|usage| usage.uid == uid);
+    Ok(objects
+        .store
+        .list(request)
+        .await?
+        .items
+        .into_iter()
+        .filter(is_own)
+        .map(|kv| Op::Delete { key: kv.key })
+        .collect())
 }
 
-/// Deletes the usage records of datasets that are gone, and clears the list of readers of datasets that no longer
-/// record readers.
+/// Moves the records of a dataset that was just deleted to its new name, if it was renamed. After a failure,
+/// [`collect_garbage`] does so.
+pub(crate) async fn settle_dataset(objects: &Objects, namespace: &str, name: &str, uid: &str) {
+    if matches!(renames::successor(objects, uid).await, Ok(Some(_)))
+        && let Err(error) = settle_all(objects, prefix_of(namespace, name)).await
+    {
+        tracing::debug!(namespace, name, %error, "cannot move the usage of a renamed dataset yet");
+    }
+}
+
+/// Applies [`settle`] to all records, and forgets the renames of deleted datasets.
 pub(crate) async fn collect_garbage(objects: &Objects) -> Result<(), ApiError> {
-    let mut request = ListRequest { prefix: PREFIX.to_owned(), ..ListRequest::page(PAGE) };
+    Box::pin(settle_all(objects, PREFIX.to_owned())).await?;
+    Ok(renames::collect_garbage(objects).await?)
+}
+
+async fn settle_all(objects: &Objects, prefix: String) -> Result<(), ApiError> {
+    let mut request = ListRequest { prefix, ..ListRequest::page(PAGE) };
     loop {
         let page = objects.store.list(request.clone()).await?;
         request.after = page.items.last().map(|kv| kv.key.clone());
-        for KeyValue { key, value, mod_revision, .. } in page.items {
-            let Some(mut usage) = Usage::from_bytes(&value) else { continue };
-            // A stale read is enough: a replica that has the record has seen the creation of its dataset.
-            let owner = match objects.get::<Dataset>(&usage.namespace, &usage.dataset, Consistency::Stale).await {
-                Err(error) if error.is_permanent() => continue,
-                found => found?.map(|stored| stored.object.metadata).filter(|dataset| dataset.uid == usage.uid),
-            };
-            let txn = match owner {
-                None => Txn::delete(key, mod_revision),
-                Some(dataset) if usage.readers.is_empty() || records_readers(&dataset) => continue,
-                Some(_) => {
-                    usage.readers.clear();
-                    Txn::replace(key, mod_revision, usage.to_bytes())
-                }
-            };
-            objects.store.txn(txn).await?;
+        for record in &page.items {
+            settle(objects, record).await?;
         }
         if !page.more {
             return Ok(());
         }
+    }
+}
+
+/// Deletes a record if its dataset is gone, moves it if its dataset was renamed, and clears its list of readers if its
+/// dataset no longer records readers. Does nothing after a conflict.
+async fn settle(objects: &Objects, record: &KeyValue) -> Result<(), ApiError> {
+    let Some(mut usage) = Usage::from_bytes(&record.value) else { return Ok(()) };
+    let of = DatasetKey { namespace: usage.namespace.clone(), name: usage.dataset.clone(), uid: usage.uid.clone() };
+    // A stale read is enough: a replica that has the record has seen the creation of its dataset.
+    let owner = match renames::resolve(objects, of, Consistency::Stale).await {
+        Err(error) if error.is_permanent() => return Ok(()),
+        found => found?.map(|(dataset, _)| dataset),
+    };
+    let txn = match owner {
+        None => Txn::delete(record.key.clone(), record.mod_revision),
+        Some(dataset) if dataset.uid != usage.uid => {
+            let Some(txn) = moving(objects, record, usage, &dataset).await? else { return Ok(()) };
+            txn
+        }
+        Some(dataset) if usage.readers.is_empty() || records_readers(&dataset) => return Ok(()),
+        Some(_) => {
+            usage.readers.clear();
+            Txn::replace(record.key.clone(), record.mod_revision, usage.to_bytes())
+        }
+    };
+    objects.store.txn(txn).await?;
+    Ok(())
+}
+
+/// The transaction that moves a record to the dataset `to`. `None` while a record of an earlier dataset of that name
+/// is in the way.
+async fn moving(
+    objects: &Objects,
+    record: &KeyValue,
+    earlier: Usage,
+    to: &ObjectMeta,
+) -> Result<Option<Txn>, StoreError> {
+    let key = prefix_of(&to.namespace, &to.name) + &earlier.cluster;
+    let mut usage = Usage::new(to, &earlier.cluster);
+    if key == record.key {
+        usage.inherit(earlier);
+        return Ok(Some(Txn::replace(key, record.mod_revision, usage.to_bytes())));
+    }
+    let stored = objects.store.get(&key, Consistency::Stale).await?;
+    let mut usage = stored.as_ref().and_then(|kv| Usage::from_bytes(&kv.value)).unwrap_or(usage);
+    usage.inherit(earlier);
+    let mut txn = writing(&key, stored, &usage);
+    txn.compares.push(Compare::UnchangedSince { key: record.key.clone(), revision: record.mod_revision });
+    txn.ops.push(Op::Delete { key: record.key.clone() });
+    Ok((usage.uid == to.uid).then_some(txn))
+}
+
+fn writing(key: &str, stored: Option<KeyValue>, usage: &Usage) -> Txn {
+    match stored {
+        Some(kv) => Txn::replace(kv.key, kv.mod_revision, usage.to_bytes()),
+        None => Txn::create(key, usage.to_bytes()),
     }
 }

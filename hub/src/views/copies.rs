@@ -107,6 +107,7 @@ pub(super) async fn transfer(
         let second = Txn::replace(to.object.key(), to.revision, objects.encode(&to.object)?);
         txn.compares.extend(second.compares);
         txn.ops.extend(second.ops);
+        txn.ops.push(fluvial_hub_core::usage::record_rename(&from.object.metadata, &to.object.metadata));
         if let TxnOutcome::Conflict { .. } = objects.store.txn(txn).await? {
             let message = format!("dataset {name} or {recipient} was modified concurrently: try again");
             return Err(ApiError::Unavailable { message, retry_after_seconds: 1 });

@@ -115,15 +115,16 @@ impl Usage {
         self.days.last_key_value().map(|(_, total)| total.last_used_at).max(self.mounted_at)
     }
 
-    /// Adds the dataset's entries from a [received](Batch::received) batch. Returns false if the batch was added
-    /// before.
-    pub fn add(&mut self, dataset: &ObjectMeta, batch: &Batch) -> bool {
-        if self.batches.contains(&batch.id) {
+    /// Adds the entries that a [received](Batch::received) batch has for `uid`, which is the dataset's uid or one that
+    /// it had before a rename. Returns false if they were added before.
+    pub fn add(&mut self, dataset: &ObjectMeta, uid: &str, batch: &Batch) -> bool {
+        let id = if uid == dataset.uid { batch.id.clone() } else { inherited_id(&batch.id, uid) };
+        if self.batches.contains(&id) {
             return false;
         }
-        self.batches.push_front(batch.id.clone());
+        self.batches.push_front(id);
         self.batches.truncate(MAX_BATCHES);
-        for Entry { consumer, counts, at } in batch.entries.iter().filter(|it| it.consumer.dataset.uid == dataset.uid) {
+        for Entry { consumer, counts, at } in batch.entries.iter().filter(|it| it.consumer.dataset.uid == uid) {
             // The agent's clock may have been set forward since the read.
             let at = dataset.creation_timestamp.unwrap_or_default().max(*at).min(batch.sent_at);
             let at = Timestamp::from_second(at.as_second()).unwrap_or(at);
@@ -140,6 +141,27 @@ impl Usage {
         keep_newest(&mut self.readers, MAX_READERS);
         true
     }
+
+    /// Adds the record that the same cluster had for the dataset before a rename.
+    pub fn inherit(&mut self, earlier: Self) {
+        for (day, total) in earlier.days {
+            self.days.entry(day).or_default().add(total.counts, total.last_used_at);
+        }
+        for (reader, total) in earlier.readers {
+            self.readers.entry(reader).or_default().add(total.counts, total.last_used_at);
+        }
+        self.mounted_at = self.mounted_at.max(earlier.mounted_at);
+        self.batches.extend(earlier.batches.iter().map(|id| inherited_id(id, &earlier.uid)));
+        self.batches.truncate(MAX_BATCHES);
+        keep_newest(&mut self.days, MAX_DAYS);
+        keep_newest(&mut self.readers, MAX_READERS);
+    }
+}
+
+/// Identifies the part of a batch that was read under an earlier uid, since one batch can have reads under both names.
+/// An id that is already inherited stays as it is.
+fn inherited_id(batch: &str, uid: &str) -> String {
+    if batch.contains(" of ") { batch.to_owned() } else { format!("{batch} of {uid}") }
 }
 
 fn keep_newest<K: Ord>(totals: &mut BTreeMap<K, Total>, limit: usize) {
@@ -167,9 +189,24 @@ mod tests {
     #[test]
     fn a_repeated_batch_counts_once() {
         let (mut usage, dataset) = (Usage::default(), ObjectMeta::default());
-        assert_eq!([1, 1, 2, 1].map(|day| usage.add(&dataset, &batch(day))), [true, false, true, false]);
+        assert_eq!([1, 1, 2, 1].map(|day| usage.add(&dataset, "", &batch(day))), [true, false, true, false]);
         assert_eq!(usage.days.values().map(|total| total.counts).collect::<Vec<_>>(), [READ; 2]);
         assert!(usage.readers.is_empty());
+    }
+
+    #[test]
+    fn a_batch_that_is_repeated_after_a_rename_counts_once_for_each_name() {
+        let renamed = ObjectMeta { uid: "new".into(), ..ObjectMeta::default() };
+        let mut both = batch(1);
+        both.entries.extend_from_within(..);
+        both.entries[1].consumer.dataset.uid = "new".into();
+        let mut earlier = Usage::default();
+        earlier.add(&ObjectMeta::default(), "", &both);
+        let mut usage = Usage::new(&renamed, "a");
+        usage.inherit(earlier);
+        assert_eq!(["", "new", "new"].map(|uid| usage.add(&renamed, uid, &both)), [false, true, false]);
+        assert!(usage.add(&renamed, "", &batch(2)));
+        assert_eq!(usage.days.values().map(|total| total.counts.opens).collect::<Vec<_>>(), [2, 1]);
     }
 
     #[test]
@@ -177,7 +214,7 @@ mod tests {
         let (mut usage, mut dataset) = (Usage::default(), ObjectMeta::default());
         dataset.annotations.insert(RECORD_READERS.into(), "true".into());
         for day in (1..=300).chain([0]) {
-            usage.add(&dataset, &batch(day));
+            usage.add(&dataset, "", &batch(day));
         }
         assert_eq!((usage.days.len(), usage.readers.len()), (MAX_DAYS, MAX_READERS));
         assert_eq!(usage.last_active(), Some(batch(300).sent_at));

@@ -1,0 +1,65 @@
+//! ⑦ Records which dataset has replaced a renamed one, so that its usage, and the reads that agents report only later,
+//! reach the new name.
+
+use fluvial_base::cache::DatasetKey;
+use fluvial_base::store::{Op, Revision, Txn};
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::meta::ObjectMeta;
+use fluvial_raft::{Consistency, ListRequest, StoreError};
+
+use crate::objects::{ObjectError, Objects, PAGE};
+
+/// The key prefix of the records. The renamed dataset's uid follows it, and the value names its successor.
+const PREFIX: &str = "/renames/";
+/// How many renames in a row are followed. The records of earlier ones are deleted.
+const MAX_RENAMES: usize = 16;
+
+/// The write that makes `to` inherit the usage of `from`, once `from` is deleted.
+#[must_use]
+pub fn record_rename(from: &ObjectMeta, to: &ObjectMeta) -> Op {
+    let successor = DatasetKey { namespace: to.namespace.clone(), name: to.name.clone(), uid: to.uid.clone() };
+    Op::Put { key: format!("{PREFIX}{}", from.uid), value: serde_json::json!(successor).to_string().into_bytes() }
+}
+
+/// The dataset that replaces the one with this uid. Call this after reading that dataset.
+pub(super) async fn successor(objects: &Objects, uid: &str) -> Result<Option<DatasetKey>, StoreError> {
+    let stored = objects.store.get(&format!("{PREFIX}{uid}"), Consistency::Stale).await?;
+    Ok(stored.and_then(|kv| serde_json::from_slice(&kv.value).ok()))
+}
+
+/// The metadata and revision of a dataset under its present name; `None` if it was deleted.
+pub(super) async fn resolve(
+    objects: &Objects,
+    mut dataset: DatasetKey,
+    consistency: Consistency,
+) -> Result<Option<(ObjectMeta, Revision)>, ObjectError> {
+    for _ in 0..=MAX_RENAMES {
+        let found = objects.get::<Dataset>(&dataset.namespace, &dataset.name, consistency).await?;
+        let found = found.map(|stored| (stored.object.metadata, stored.revision));
+        if let Some(found) = found.filter(|(meta, _)| meta.uid == dataset.uid) {
+            return Ok(Some(found));
+        }
+        let next = successor(objects, &dataset.uid).await;
+        let Some(next) = next.map_err(|source| ObjectError::Store { key: PREFIX.to_owned(), source })? else { break };
+        dataset = next;
+    }
+    Ok(None)
+}
+
+/// Deletes the records that lead to no dataset any more.
+pub(super) async fn collect_garbage(objects: &Objects) -> Result<(), StoreError> {
+    let mut request = ListRequest { prefix: PREFIX.to_owned(), ..ListRequest::page(PAGE) };
+    loop {
+        let page = objects.store.list(request.clone()).await?;
+        request.after = page.items.last().map(|kv| kv.key.clone());
+        for kv in page.items {
+            let Ok(successor) = serde_json::from_slice(&kv.value) else { continue };
+            if matches!(resolve(objects, successor, Consistency::Stale).await, Ok(None)) {
+                objects.store.txn(Txn::delete(kv.key, kv.mod_revision)).await?;
+            }
+        }
+        if !page.more {
+            return Ok(());
+        }
+    }
+}
