@@ -2,11 +2,13 @@
 //! agents only in the store.
 //!
 //! [`write_check`] finds out whether a Storage can be written to. [`health_check`] finds out whether a Storage still
-//! answers and still has its copies, and runs [`catch_up`] for copies that are newer than a restored hub. Both
+//! answers and still has its copies, and runs [`catch_up`] for copies that are newer than a restored hub.
+//! [`orphan_check`] finds out whether the copies of deleted datasets still exist. All three
 //! controllers run in the loop of [`storage_loop`].
 
 mod catch_up;
 mod health_check;
+mod orphan_check;
 mod storage_cache;
 mod storage_loop;
 mod store;
@@ -15,6 +17,7 @@ mod write_check;
 use futures::future::BoxFuture;
 
 use self::health_check::HealthCheck;
+use self::orphan_check::OrphanCheck;
 use self::write_check::WriteCheck;
 use crate::views::ViewsState;
 
@@ -26,4 +29,9 @@ pub(crate) fn run_write_checks(state: ViewsState) -> BoxFuture<'static, ()> {
 /// Runs the health checks of Storages whenever this hub leads.
 pub(crate) fn run_health_checks(state: ViewsState) -> BoxFuture<'static, ()> {
     storage_loop::run::<HealthCheck>(state)
+}
+
+/// Runs the checks of orphaned copies whenever this hub leads.
+pub(crate) fn run_orphan_checks(state: ViewsState) -> BoxFuture<'static, ()> {
+    storage_loop::run::<OrphanCheck>(state)
 }

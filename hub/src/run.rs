@@ -454,6 +454,7 @@ impl Components {
         } else if options.plans {
             tasks.spawn(elections::report(store.clone(), objects.clone(), clock).boxed());
             tasks.spawn(controllers::run_write_checks(views.clone()));
+            tasks.spawn(controllers::run_orphan_checks(views.clone()));
             tasks.spawn(controllers::run_health_checks(views));
             tasks.set.spawn(planner::run(planning, cancel.clone()));
         }

@@ -248,6 +248,7 @@ pub async fn deletion_side_effect(
     let is_owned =
         |binding: RoleBinding| matches!(&binding.metadata.owner_references[..], [owner] if owner.uid == meta("uid"));
     let mut ops = crate::usage::deletions(objects, meta("namespace"), meta("name"), meta("uid")).await?;
+    ops.extend(crate::copies::orphan_records(info, object));
     if binding.is_some_and(is_owned) {
         ops.push(Op::Delete { key });
     }

@@ -1,15 +1,22 @@
-//! ① Describes the copies that stay in Storages when a dataset is deleted.
+//! ① Describes and records the copies that stay in Storages when a dataset is deleted.
 
 use fluvial_base::audit::Entry;
+use fluvial_base::store::{Op, Txn, TxnOutcome};
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::{Dataset, Home};
+use fluvial_kinds::orphan::{self, Orphan};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_raft::{Consistency, StoreError};
 use jiff::Timestamp;
 use serde::Deserialize as _;
 use serde_json::Value;
 
 use crate::audit::{AuditAction, Origin};
+use crate::objects::{Objects, visit_all};
 use crate::stored;
+
+/// The maximum number of orphans that one deletion records, so that its transaction is never too large.
+const MAX_ORPHANS: usize = 256;
 
 /// If `object` is a dataset, returns one line of text for each of its copies.
 pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
@@ -36,4 +43,33 @@ pub(crate) fn audit(info: &KindInfo, object: &Value, now: Timestamp) -> Vec<Entr
         entry
     };
     describe_copies(info, object).into_iter().map(entry).collect()
+}
+
+/// The writes that record a dataset's copies as orphans, for the transaction that deletes `object`.
+pub(crate) fn orphan_records(info: &KindInfo, object: &Value) -> Vec<Op> {
+    if info.kind != Dataset::INFO.kind || object.pointer("/status/homes/0").is_none() {
+        return Vec::new();
+    }
+    let orphans = Dataset::deserialize(object).map(|dataset| Orphan::left_by(&dataset)).unwrap_or_default();
+    orphans.into_iter().take(MAX_ORPHANS).map(|(key, orphan)| Op::Put { key, value: orphan.to_bytes() }).collect()
+}
+
+/// Marks the orphans of a terminating namespace, which hides them from a later namespace of the same name. Returns
+/// false after a conflict.
+pub(crate) async fn mark_namespace_deleted(objects: &Objects, namespace: &str) -> Result<bool, StoreError> {
+    let mut writes = Vec::new();
+    visit_all(&*objects.store, orphan::PREFIX, Consistency::Linearizable, |page| {
+        writes.extend(page.into_iter().filter_map(|kv| {
+            let orphan =
+                Orphan::from_bytes(&kv.value).filter(|it| it.namespace == namespace && !it.is_namespace_deleted)?;
+            Some(Txn::replace(kv.key, kv.mod_revision, Orphan { is_namespace_deleted: true, ..orphan }.to_bytes()))
+        }));
+    })
+    .await?;
+    for txn in writes {
+        if matches!(objects.store.txn(txn).await?, TxnOutcome::Conflict { .. }) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -238,7 +238,9 @@ async fn edit(objects: &Objects, kind: &Kind, meta: &Meta, change: impl Fn(&mut 
     let mut object = held.object;
     change(&mut object);
     let txn = if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
-        Txn::delete(key, held.revision)
+        let mut txn = Txn::delete(key, held.revision);
+        txn.ops.extend(crate::copies::orphan_records(&kind.info, &object));
+        txn
     } else {
         let value = stored::encode(objects, kind, &key, &object)?;
         Txn::replace(key, held.revision, value)
@@ -311,7 +313,10 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
             left > left_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }
     // Withdraw the grants last, because operations need them to clean up.
-    if left > 0 || !crate::namespaces::withdraw_grants(objects, name, held.revision).await? {
+    if left > 0
+        || !crate::copies::mark_namespace_deleted(objects, name).await?
+        || !crate::namespaces::withdraw_grants(objects, name, held.revision).await?
+    {
         return Ok(false);
     }
     let mut object = held.object;

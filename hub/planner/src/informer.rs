@@ -16,6 +16,7 @@ mod loans;
 mod locations;
 mod names;
 mod operations;
+mod orphans;
 mod places;
 mod protection;
 mod quotas;
@@ -50,6 +51,7 @@ pub(super) use self::entry::{NamespacedName, Revisioned};
 pub(super) use self::locations::Locations;
 pub(super) use self::names::DatasetName;
 pub(super) use self::operations::{AnyOperation, CachedOperation, Decoder, Dependent, OperationKey, Operations, Slots};
+use self::orphans::Orphans;
 pub(super) use self::quotas::CacheShares;
 use self::quotas::Quotas;
 use self::rule_queue::RuleQueue;
@@ -133,6 +135,7 @@ pub(super) struct InformerCache {
     pub(super) mounts: BTreeMap<NamespacedName, Revisioned<DatasetMount>>,
     pub(super) runtimes: Runtimes,
     pub(super) storages: BTreeMap<String, Storage>,
+    pub(super) orphaned_copies: Orphans,
     pub(super) storage_revisions: BTreeMap<String, Revision>,
     pub(super) clusters: BTreeMap<String, Cluster>,
     grants: BTreeMap<String, IdentityGrant>,
@@ -287,6 +290,8 @@ impl InformerCache {
         } else if let Some(name) = key.strip_prefix(DELETED_NAMESPACES) {
             let uid = json(kv, |json| serde_json::from_slice(json)).unwrap_or_default();
             Arc::make_mut(&mut self.registry.deleted_namespaces).insert(name.to_owned(), uid);
+        } else if let Some(storage) = self.orphaned_copies.apply(key, Some(kv)) {
+            self.work_queue.storage(storage);
         } else if key == EPOCH_KEY {
             self.registry.fleet.epoch = json(kv, |json| serde_json::from_slice(json)).unwrap_or_default();
         } else if key == Namespace::INFO.key("", DEFAULT_NAMESPACE) {
@@ -338,6 +343,9 @@ impl InformerCache {
         let changes = self.datasets.put(name.clone(), dataset);
         self.count_for_rules(&name, Some(dataset), changes.labels);
         for storage in changes.storages {
+            self.work_queue.storage(&storage);
+        }
+        for storage in self.orphaned_copies.take_over(dataset) {
             self.work_queue.storage(&storage);
         }
         if changes.labels {
@@ -451,6 +459,9 @@ impl InformerCache {
             self.refresh_loans();
             self.storage_revisions.remove(name);
             self.enqueue_for_storage();
+            self.work_queue.storage(name);
+        } else if let Some(storage) = self.orphaned_copies.apply(key, None) {
+            self.work_queue.storage(storage);
         }
     }
 }

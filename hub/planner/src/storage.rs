@@ -10,19 +10,29 @@ use super::apply::Change;
 use super::context::PlannerContext;
 use super::informer::{InformerCache, StorageUsage};
 
+/// How many records of orphans one reconciliation deletes. Their deletion enqueues the Storage again.
+const DELETED_AT_ONCE: usize = 100;
+
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
     name: &str,
 ) -> Result<(), ObjectError> {
+    let mut deletions = Change::default();
+    for (key, revision) in informer.orphaned_copies.obsolete(name, informer.storages.get(name), DELETED_AT_ONCE) {
+        deletions.delete(key, revision);
+    }
+    deletions.commit(context).await?;
     let (Some(storage), Some(revision)) = (informer.storages.get(name), informer.storage_revisions.get(name)) else {
         return Ok(());
     };
     let previous = storage.status.clone().unwrap_or_default();
-    let StorageUsage { homes, bytes: used_bytes } = informer.datasets.usage(name);
+    let StorageUsage { homes, bytes } = informer.datasets.usage(name);
+    let orphaned_bytes = informer.orphaned_copies.bytes_in(storage);
     let mut status = StorageStatus {
         observed_generation: storage.metadata.generation,
-        used_bytes,
+        used_bytes: bytes.saturating_add(orphaned_bytes),
+        orphaned_bytes,
         homes,
         site: fluvial_model::routing::sites::of_storage(storage),
         ..previous.clone()

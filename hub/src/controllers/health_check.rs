@@ -44,14 +44,14 @@ const OUTAGE_PAUSE: Duration = Duration::from_secs(3);
 /// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The number of entries in [`HealthCheck::files`] above which the map is cleared.
-const MAX_FILES: usize = 4096;
+pub(super) const MAX_FILES: usize = 4096;
 /// How many unchanged copies get a new `seenTime` in one check. Each costs a write to the store.
 const MAX_DATES: usize = 8;
 
 /// How often a Storage is checked, and how many of its copies each check covers.
-struct Pace {
-    pause: Duration,
-    copies: usize,
+pub(super) struct Pace {
+    pub(super) pause: Duration,
+    pub(super) copies: usize,
 }
 
 /// What the leader remembers between the health checks of one Storage.
@@ -121,7 +121,7 @@ impl StorageController for HealthCheck {
     }
 }
 
-fn pace(storage: &Storage) -> Pace {
+pub(super) fn pace(storage: &Storage) -> Pace {
     let usual = if storage.is_local() { FOLDER_PACE } else { SERVER_PACE };
     let pause =
         if storage.outage().is_some() { OUTAGE_PAUSE } else { storage.spec.check_every().unwrap_or(usual.pause) };
@@ -129,7 +129,10 @@ fn pace(storage: &Storage) -> Pace {
 }
 
 /// The Storage's own cluster and, if another cluster may have to run the check, the clusters that are allowed to.
-async fn relevant_clusters(state: &ViewsState, storage: &Storage) -> Result<BTreeMap<String, Cluster>, ApiError> {
+pub(super) async fn relevant_clusters(
+    state: &ViewsState,
+    storage: &Storage,
+) -> Result<BTreeMap<String, Cluster>, ApiError> {
     let own = state.objects.get::<Cluster>("", &storage.spec.cluster, Consistency::Stale).await?.map(|it| it.object);
     let needs_identity = storage.spec.options.contains_key(lending::OPTION);
     let is_enough =
@@ -160,23 +163,14 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     let batch =
         if check.found_change || storage.outage().is_some() { FOLDER_PACE.copies } else { pace(storage).copies };
     let rows = next_copies(state, storage, check, batch).await?;
-    let base = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
-    let path =
-        |row: &Row| Some(Uri::parse(&row.uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned());
     let (rows, copies): (Vec<Row>, Vec<CheckedCopy>) = rows
         .into_iter()
-        .filter_map(|row| path(&row).map(|path| (row, CheckedCopy { file: check.files.get(&path).cloned(), path })))
+        .filter_map(|row| {
+            path_in(storage, &row.uri).map(|path| (row, CheckedCopy { file: check.files.get(&path).cloned(), path }))
+        })
         .unzip();
-    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, base)]).await?;
-    let question = CheckStorage {
-        endpoint: json!(endpoints[0]).to_string().into(),
-        secrets: secrets(&state.objects, &endpoints).await?,
-        copies: json!(copies).to_string().into(),
-        ..CheckStorage::default()
-    };
-    let answer = tokio::time::timeout(TIMEOUT, ask(state, cluster, Question::CheckStorage(question))).await;
-    let found: Vec<CheckedCopy> = match answer.unwrap_or(Err(AgentRequestError::NoAgent)) {
-        Ok(data) => serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?,
+    let found: Vec<CheckedCopy> = match look_for(state, cluster, storage, &copies).await? {
+        Ok(found) => found,
         Err(AgentRequestError::Problem { problem, .. }) => {
             let Some(since) = check.failing_since else {
                 (check.failing_since, check.next) = (Some(began), None);
@@ -218,6 +212,36 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     }
     record_outage(state, storage, None).await?;
     Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await
+}
+
+/// The path of a copy below its Storage.
+pub(super) fn path_in(storage: &Storage, uri: &str) -> Option<String> {
+    let base = Uri::parse(&storage.spec.uri).ok()?;
+    Some(Uri::parse(uri).ok()?.path().strip_prefix(base.path())?.trim_matches('/').to_owned())
+}
+
+/// Asks a cluster's agent for one file of each copy. The inner error is the agent's.
+pub(super) async fn look_for(
+    state: &ViewsState,
+    cluster: &str,
+    storage: &Storage,
+    copies: &[CheckedCopy],
+) -> Result<Result<Vec<CheckedCopy>, AgentRequestError>, ApiError> {
+    let base = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
+    let endpoints = lend(&state.objects, cluster, &[route::storage_endpoint(storage, base)]).await?;
+    let question = CheckStorage {
+        endpoint: json!(endpoints[0]).to_string().into(),
+        secrets: secrets(&state.objects, &endpoints).await?,
+        copies: json!(copies).to_string().into(),
+        ..CheckStorage::default()
+    };
+    let answer = tokio::time::timeout(TIMEOUT, ask(state, cluster, Question::CheckStorage(question))).await;
+    match answer.unwrap_or(Err(AgentRequestError::NoAgent)) {
+        Ok(data) => {
+            serde_json::from_slice(&data).map(Ok).map_err(|error| ApiError::Internal { message: error.to_string() })
+        }
+        Err(error) => Ok(Err(error)),
+    }
 }
 
 /// The next `limit` copies after the cursor. After the last copy, the cursor starts again from the first.

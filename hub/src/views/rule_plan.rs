@@ -135,8 +135,7 @@ pub(super) async fn plan(
     let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|it| it.object));
     let (clusters, now) = (by_name(clusters(objects, true).await?), state.issuer.clock.now());
 
-    let used =
-        storages.iter().map(|(name, it)| (name.clone(), it.status.as_ref().map_or(0, |status| status.used_bytes)));
+    let used = storages.iter().map(|(name, it)| (name.clone(), it.allocated_bytes()));
     let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
     for dataset in &selected {

@@ -82,6 +82,7 @@ pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
         "Placement" => of(value, caches::of_placement),
         "Storage" => of(value, fleet::of_storage),
         _ if key.starts_with(crate::usage::PREFIX) => usage::of_record(value),
+        _ if key.starts_with(crate::orphan::PREFIX) => copies::of_orphan(value),
         _ if key == hub_snapshots::KEY => hub_snapshots::of_record(value),
         _ => Vec::new(),
     }

@@ -25,6 +25,7 @@ pub mod loans;
 pub mod locations;
 pub mod meta;
 pub mod names;
+pub mod orphan;
 pub mod readiness;
 pub mod redundancy;
 pub mod registration;

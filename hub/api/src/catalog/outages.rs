@@ -86,7 +86,10 @@ pub(super) fn column(table: &str, column: &str, outages: &str) -> Option<String>
     );
     Some(match (table, column) {
         ("copies" | "homes", "state") => {
-            format!("iif({} AND t.state NOT IN ('Missing', 'Removing'), 'Unreachable', t.state)", is_down("t"))
+            format!(
+                "iif({} AND t.kind IS NOT 'orphan' AND t.state NOT IN ('Missing', 'Removing'), 'Unreachable', t.state)",
+                is_down("t")
+            )
         }
         ("copies", "absent_since") => of_outage("since"),
         ("copies", "problem") => of_outage("message"),

@@ -19,7 +19,7 @@ impl InformerCache {
         self.enqueue_operations(|_| true);
         self.work_queue.repositories.extend(self.repositories.keys().cloned());
         self.work_queue.rules.extend(self.rules.keys().cloned());
-        self.work_queue.storages.extend(self.storages.keys().cloned());
+        self.work_queue.storages.extend(self.storages.keys().chain(self.orphaned_copies.storages()).cloned());
         self.work_queue.clusters.extend(self.clusters.keys().cloned());
         // Also enqueue the leftovers of objects that were deleted while there was no leader.
         let operations: BTreeSet<String> =

@@ -39,7 +39,7 @@ impl InformerCache {
     /// Enqueues the datasets that a change of a Storage's labels or status may affect.
     pub(super) fn enqueue_for_storage_status(&mut self, new: &Storage) {
         let Some(old) = self.storages.get(&new.metadata.name) else { return };
-        let used = |storage: &Storage| storage.status.as_ref().map_or(0, |status| status.used_bytes);
+        let used = Storage::allocated_bytes;
         let is_stalled = |storage: &Storage| {
             let mut conditions = storage.status.iter().flat_map(|status| &status.conditions);
             conditions.any(|it| it.kind == STALLED && it.status == ConditionStatus::True)

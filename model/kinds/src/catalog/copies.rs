@@ -6,10 +6,11 @@ use jiff::Timestamp;
 use super::declare::{non_empty, table};
 use crate::kinds::dataset::OutsidePlace;
 use crate::kinds::{
-    BackupRepository, CopyRule, CopyRuleStatus, Dataset, DatasetStatus, FLUVIAL_GROUP, Home, HomeState, Outage,
-    SnapshotInfo,
+    BackupRepository, CopyRule, CopyRuleStatus, DATA_GROUP, Dataset, DatasetStatus, FLUVIAL_GROUP, Home, HomeState,
+    Outage, SnapshotInfo,
 };
 use crate::meta::{Condition, ObjectMeta};
+use crate::orphan::Orphan;
 use crate::readiness::READY;
 use crate::uri::redacted;
 
@@ -39,13 +40,18 @@ struct StoredCopy<'a> {
 table! {
     COPIES = "copies",
     "Every place that holds a version: a dataset's sources (together one copy), its homes and mirrors, the earlier \
-     versions that these keep, and the newest 200 snapshots of each repository. Caches do not count.",
-    rows: [Rows::DATASET],
+     versions that these keep, the copies of deleted datasets, and the newest 200 snapshots of each repository. Caches \
+     do not count.",
+    // An orphan is shown neither through a later dataset of the same name, nor to a later namespace of the same name.
+    rows: [
+        Rows::DATASET.when("kind != 'orphan'"),
+        Rows::namespaced(DATA_GROUP, "datasets").when("state = 'DatasetDeleted'"),
+    ],
     indexes: [[namespace, dataset], [kind], [state]],
     fn copy_row(copy: &StoredCopy<'_>) {
         namespace: Text "The dataset's namespace." = copy.namespace;
         dataset: Text "The dataset's name." = copy.dataset;
-        kind: Text "`source`, `home`, `mirror`, `kept` or `snapshot`." = copy.kind;
+        kind: Text "`source`, `home`, `mirror`, `kept`, `snapshot` or, after the dataset's deletion, `orphan`." = copy.kind;
         version: Integer "The version that the copy holds; null if that version is not in the history." = copy.version,
             or "SELECT v.version FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
                 AND (v.root = t.root OR instr(v.aliases, t.root))";
@@ -53,7 +59,7 @@ table! {
             or "SELECT count(*) FROM versions v WHERE v.namespace = t.namespace AND v.dataset = t.dataset \
                 AND v.current AND (v.root = t.root OR instr(v.aliases, t.root))";
         state: Text "`Ready`, `Incomplete`, `Damaged`, `Removing`, `Unreachable`, `Missing` or, after a failed scan, \
-            `Unreadable`. Only `Ready` counts." = copy.state;
+            `Unreadable`. An orphan is `DatasetDeleted` or `NamespaceDeleted`. Only `Ready` counts." = copy.state;
         storage: Text "The Storage that the copy is in." = non_empty(copy.storage);
         repository: Text "A snapshot's BackupRepository." = non_empty(copy.repository);
         snapshot: Text "A snapshot's id." = non_empty(copy.snapshot);
@@ -230,6 +236,26 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         }
     }
     rows
+}
+
+pub(super) fn of_orphan(value: &[u8]) -> Vec<Row> {
+    let Some(orphan) = Orphan::from_bytes(value) else { return Vec::new() };
+    vec![copy_row(&StoredCopy {
+        namespace: &orphan.namespace,
+        dataset: &orphan.dataset,
+        kind: "orphan",
+        is_current: Some(false),
+        state: if orphan.is_namespace_deleted { "NamespaceDeleted" } else { "DatasetDeleted" },
+        storage: &orphan.storage,
+        cluster: &orphan.cluster,
+        uri: &orphan.uri,
+        files: Some(orphan.files),
+        bytes: Some(orphan.bytes),
+        stored_bytes: Some(orphan.stored_bytes),
+        time: Some(orphan.verified_time),
+        seen: orphan.seen_time,
+        ..StoredCopy::default()
+    })]
 }
 
 /// The rows of a repository's snapshots. Anyone who may see a dataset sees its rows, so they reveal nothing about the

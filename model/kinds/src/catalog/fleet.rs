@@ -35,8 +35,8 @@ table! {
         name: Text "The Storage's name." = &storage.metadata.name;
         cluster: Text "The cluster that reaches it." = &storage.spec.cluster;
         uri: Text "Its location." = redacted(&storage.spec.uri);
-        homes: Integer "The number of copies in it." = status.homes;
-        used_bytes: Integer "The total size of those copies." = status.used_bytes;
+        homes: Integer "The number of copies in it, without orphans." = status.homes;
+        used_bytes: Integer "The total size of its copies, with orphans." = status.used_bytes;
         price_per_gb_month: Real "The price of keeping 10^9 bytes for a month." = storage.spec.price_per_gb_month;
         labels: Text "Its labels, as a JSON object." = json(&storage.metadata.labels);
         created_at: Time "When it was created." = storage.metadata.creation_timestamp;
@@ -52,6 +52,7 @@ table! {
         unreachable_since: Time "Since when the Storage has been unreachable."
             = status.outage.as_ref().map(|outage| outage.since);
         draining: Integer "1 if it is being drained." = storage.spec.draining;
+        orphaned_bytes: Integer "The part of `used_bytes` in the copies of deleted datasets." = status.orphaned_bytes;
     }
 }
 

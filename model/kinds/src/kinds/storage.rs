@@ -91,6 +91,8 @@ pub struct StorageStatus {
     pub observed_generation: i64,
     /// The total size of the copies in the Storage.
     pub used_bytes: u64,
+    /// The part of `usedBytes` in the copies of deleted datasets.
+    pub orphaned_bytes: u64,
     pub homes: u64,
     /// The Storage's cloud and region, if its spec or its address gives them. Otherwise those of its cluster apply.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -106,6 +108,12 @@ pub struct StorageStatus {
 }
 
 impl Storage {
+    /// The size of the copies that count against the capacity. Orphans do not, because a new copy may replace them.
+    #[must_use]
+    pub fn allocated_bytes(&self) -> u64 {
+        self.status.as_ref().map_or(0, |status| status.used_bytes.saturating_sub(status.orphaned_bytes))
+    }
+
     /// Identifies this Storage and the generation of its spec, as a dataset's status records them during a drain.
     #[must_use]
     pub fn observed(&self) -> String {

@@ -295,8 +295,7 @@ pub(super) fn describe(changes: &Changes) -> String {
 
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
     let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string());
-    let used =
-        target.status.as_ref().map_or(0, |status| status.used_bytes).saturating_sub(own.map_or(0, |home| home.bytes));
+    let used = target.allocated_bytes().saturating_sub(own.map_or(0, |home| home.bytes));
     let (available, needed) = (target.spec.capacity_bytes?.saturating_sub(used), state.total_bytes());
     (available < needed).then(|| {
         format!("Storage {} has room for {available} bytes, but the dataset has {needed}", target.metadata.name)
@@ -307,7 +306,7 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
     state.inputs.operation.spec.max_replace?;
     let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string())?;
-    let others = target.status.as_ref()?.used_bytes.saturating_sub(own.bytes);
+    let others = target.allocated_bytes().saturating_sub(own.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
 }
 

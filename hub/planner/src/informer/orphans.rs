@@ -1,0 +1,82 @@
+//! An index of the orphaned copies in each Storage, which notices when a dataset has a copy at the same place again.
+//!
+//! The records' keys sort before those of datasets, so the initial list also shows each record before the dataset that
+//! has taken its place.
+
+use std::collections::BTreeMap;
+
+use fluvial_model::kinds::{Dataset, Storage};
+use fluvial_model::orphan::{Orphan, PREFIX, place_id, prefix_of};
+use fluvial_model::store::{KeyValue, Revision};
+
+#[derive(Debug)]
+struct Entry {
+    storage_uid: String,
+    bytes: u64,
+    revision: Revision,
+    /// A dataset has adopted or overwritten the copy.
+    is_taken: bool,
+}
+
+impl Entry {
+    fn counts_for(&self, storage: &Storage) -> bool {
+        !self.is_taken && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)
+    }
+}
+
+/// The orphans by Storage and place.
+#[derive(Debug, Default)]
+pub(crate) struct Orphans(BTreeMap<String, BTreeMap<String, Entry>>);
+
+impl Orphans {
+    /// Applies a write or a deletion of any key. Returns the Storage if the key is an orphan's.
+    pub(super) fn apply<'a>(&mut self, key: &'a str, stored: Option<&KeyValue>) -> Option<&'a str> {
+        let (storage, place) = key.strip_prefix(PREFIX)?.split_once('/')?;
+        let entries = self.0.entry(storage.to_owned()).or_default();
+        entries.remove(place);
+        entries.extend(stored.and_then(|kv| {
+            let Orphan { storage_uid, stored_bytes: bytes, .. } = Orphan::from_bytes(&kv.value)?;
+            Some((place.to_owned(), Entry { storage_uid, bytes, revision: kv.mod_revision, is_taken: false }))
+        }));
+        if entries.is_empty() {
+            self.0.remove(storage);
+        }
+        Some(storage)
+    }
+
+    /// Marks the orphans at whose places the dataset has verified copies. Returns their Storages.
+    pub(super) fn take_over(&mut self, dataset: &Dataset) -> Vec<String> {
+        let mut storages = Vec::new();
+        if self.0.is_empty() {
+            return storages;
+        }
+        let homes = dataset.status.iter().flat_map(|status| &status.homes);
+        for place in homes.filter(|home| !home.root.is_empty() && home.claim.conflict.is_none()).map(place_id) {
+            for (storage, entries) in &mut self.0 {
+                if let Some(entry) = entries.get_mut(&place) {
+                    entry.is_taken = true;
+                    storages.push(storage.clone());
+                }
+            }
+        }
+        storages
+    }
+
+    /// The names of the Storages that have records.
+    pub(super) fn storages(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    /// The space that orphans take in a Storage.
+    pub(crate) fn bytes_in(&self, storage: &Storage) -> u64 {
+        let entries = self.0.get(&storage.metadata.name).into_iter().flat_map(BTreeMap::values);
+        entries.filter(|entry| entry.counts_for(storage)).map(|entry| entry.bytes).fold(0, u64::saturating_add)
+    }
+
+    /// The keys and revisions of up to `limit` records whose copies have an owner again, or whose Storage was deleted.
+    pub(crate) fn obsolete(&self, name: &str, storage: Option<&Storage>, limit: usize) -> Vec<(String, Revision)> {
+        let entries = self.0.get(name).into_iter().flatten();
+        let obsolete = entries.filter(|(_, entry)| !storage.is_some_and(|storage| entry.counts_for(storage)));
+        obsolete.take(limit).map(|(place, entry)| (prefix_of(name) + place, entry.revision)).collect()
+    }
+}

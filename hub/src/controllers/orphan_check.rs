@@ -1,0 +1,94 @@
+//! ⑧ Notices that somebody has removed the files of an orphaned copy, and deletes the copy's record.
+//!
+//! Invariant: a record is deleted only if an agent has read the Storage and found no file at the copy's place.
+
+use std::collections::HashMap;
+
+use fluvial_model::kinds::Storage;
+use fluvial_model::orphan::{Orphan, prefix_of};
+use fluvial_model::routing::availability::{HealthChecker, choose_checker};
+use fluvial_model::storage_check::CheckedCopy;
+use fluvial_model::store::{KeyValue, Txn};
+use fluvial_raft::{Consistency, ListRequest};
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::health_check::{MAX_FILES, look_for, pace, path_in, relevant_clusters};
+use super::storage_loop::StorageController;
+use crate::status::ApiError;
+use crate::views::ViewsState;
+
+/// What the leader remembers between the checks of one Storage's orphans.
+pub(super) struct OrphanCheck {
+    last: Instant,
+    /// The key of the last record that was checked, if more follow.
+    cursor: Option<String>,
+    /// A file that an earlier check found in each copy, by the copy's path. The agent tries that file first.
+    files: HashMap<String, String>,
+}
+
+impl StorageController for OrphanCheck {
+    /// The Storage's uid.
+    type Key = String;
+
+    const CONCURRENCY: usize = 8;
+
+    fn selects(storage: &Storage) -> bool {
+        storage.status.as_ref().is_some_and(|status| status.orphaned_bytes > 0 && status.outage.is_none())
+    }
+
+    fn key(storage: &Storage) -> Self::Key {
+        storage.metadata.uid.clone()
+    }
+
+    fn new(_storage: &Storage, now: Instant) -> Self {
+        Self { last: now, cursor: None, files: HashMap::new() }
+    }
+
+    fn due_time(&mut self, storage: &Storage, _now: Instant) -> Instant {
+        self.last + pace(storage).pause
+    }
+
+    fn check<'a>(&'a mut self, state: &'a ViewsState, storage: &'a Storage) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Err(error) = Box::pin(self.check_next(state, storage)).await {
+                tracing::debug!(storage = storage.metadata.name, %error, "cannot check a Storage's orphaned copies");
+            }
+            self.last = Instant::now();
+        })
+    }
+}
+
+impl OrphanCheck {
+    async fn check_next(&mut self, state: &ViewsState, storage: &Storage) -> Result<(), ApiError> {
+        let clusters = relevant_clusters(state, storage).await?;
+        let HealthChecker::Agent(cluster) = choose_checker(storage, &clusters) else { return Ok(()) };
+        let request = ListRequest {
+            prefix: prefix_of(&storage.metadata.name),
+            after: self.cursor.take(),
+            limit: Some(pace(storage).copies),
+            consistency: Consistency::Stale,
+            ..ListRequest::default()
+        };
+        let page = state.objects.store.list(request).await?;
+        self.cursor = page.items.last().filter(|_| page.more).map(|kv| kv.key.clone());
+        let with_copy = |record: KeyValue| {
+            let path = path_in(storage, &Orphan::from_bytes(&record.value)?.uri)?;
+            Some((record, CheckedCopy { file: self.files.get(&path).cloned(), path }))
+        };
+        let (records, copies): (Vec<_>, Vec<_>) = page.items.into_iter().filter_map(with_copy).unzip();
+        let found = look_for(state, cluster, storage, &copies).await?;
+        let found = found.map_err(|error| ApiError::NotNow { message: error.to_string() })?;
+        if self.files.len() > MAX_FILES {
+            self.files.clear();
+        }
+        for (record, CheckedCopy { path, file }) in records.into_iter().zip(found) {
+            if let Some(file) = file {
+                self.files.insert(path, file);
+            } else {
+                state.objects.store.txn(Txn::delete(record.key, record.mod_revision)).await?;
+            }
+        }
+        Ok(())
+    }
+}

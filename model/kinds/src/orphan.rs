@@ -1,0 +1,87 @@
+//! ② The record of an orphaned copy: one that stays in its Storage after its dataset was deleted.
+//!
+//! The record is not an API object. It only keeps the copy in the catalog, so that its space and cost are counted. It
+//! names no root, because the hubs would then keep the deleted dataset's manifests.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::manifest::Digest;
+use fluvial_base::reason::Reason;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::{Dataset, Home};
+
+/// The key prefix of the records. `STORAGE/PLACE` follows it, where the place is a [`place_id`].
+pub const PREFIX: &str = "/orphans/";
+
+/// The prefix of a Storage's records.
+#[must_use]
+pub fn prefix_of(storage: &str) -> String {
+    format!("{PREFIX}{storage}/")
+}
+
+/// Identifies where a copy lies, whichever Storage names that place.
+#[must_use]
+pub fn place_id(home: &Home) -> String {
+    let place = home.place().map_or_else(|| home.id(), |it| format!("{} {} {}", it.server, it.bucket, it.path));
+    Digest::of(place.as_bytes()).to_string()
+}
+
+/// An orphaned copy, as it was last known.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Orphan {
+    pub namespace: String,
+    pub dataset: String,
+    /// The namespace was deleted too, so a later namespace of that name must not see the copy.
+    pub is_namespace_deleted: bool,
+    pub storage: String,
+    pub storage_uid: String,
+    pub cluster: String,
+    pub uri: String,
+    pub files: u64,
+    pub bytes: u64,
+    /// `bytes`, and the size of the earlier versions that the copy keeps.
+    pub stored_bytes: u64,
+    pub verified_time: Timestamp,
+    pub seen_time: Option<Timestamp>,
+}
+
+impl Orphan {
+    /// The copies that take space after the dataset is deleted, by their keys. A copy whose claim shows another owner
+    /// is not the dataset's any more.
+    #[must_use]
+    pub fn left_by(dataset: &Dataset) -> BTreeMap<String, Self> {
+        let record = |home: &Home| {
+            let orphan = Self {
+                namespace: dataset.metadata.namespace.clone(),
+                dataset: dataset.metadata.name.clone(),
+                is_namespace_deleted: false,
+                storage: home.storage.clone(),
+                storage_uid: home.storage_uid.clone(),
+                cluster: home.cluster.clone(),
+                uri: home.uri.clone(),
+                files: home.files,
+                bytes: home.bytes,
+                stored_bytes: home.bytes.saturating_add(home.kept_bytes),
+                verified_time: home.verified_time,
+                seen_time: home.seen_time,
+            };
+            let stays = home.state_name() != Reason::Missing.as_str() && home.claim.conflict.is_none();
+            (stays && orphan.stored_bytes > 0).then(|| (prefix_of(&home.storage) + &place_id(home), orphan))
+        };
+        dataset.status.iter().flat_map(|status| &status.homes).filter_map(record).collect()
+    }
+
+    /// Decodes a stored record.
+    #[must_use]
+    pub fn from_bytes(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok()
+    }
+
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::json!(self).to_string().into_bytes()
+    }
+}
