@@ -22,6 +22,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -37,9 +38,14 @@ PATCH = "application/merge-patch+json"
 NUMBERS = "with recursive n(i) as (select 1 union all select i + 1 from n where i < {}) "
 UNREAD_CONNECTIONS = 150
 
+# An HTTP status, or the name of an error.
+Status = int | str
+Script = Callable[[int], Status]
+Document = dict[str, object]
+
 
 class Fleet:
-    def __init__(self, program, folder, cleanup):
+    def __init__(self, program: Path, folder: Path, cleanup: ExitStack) -> None:
         self.program = program
         self.folder = folder
         self.env = environment(folder, FLUVIAL_KUBECONFIG=str(folder / "admin"))
@@ -48,14 +54,14 @@ class Fleet:
         self.run("status --wait --hubs 3")
         self.tls = ssl.create_default_context(cafile=folder / f"{self.ports[0]}/hub/ca.pem")
 
-    def run(self, line, text=""):
+    def run(self, line: str, text: str = "") -> str:
         return subprocess.check_output([self.program, *line.split()], env=self.env, input=text, text=True).strip()
 
-    def start_hub(self, port, cleanup):
+    def start_hub(self, port: int, cleanup: ExitStack) -> Server:
         disk = self.folder / str(port)
         disk.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "none", disk], check=True)
-        cleanup.callback(subprocess.run, ["umount", disk])
+        cleanup.callback(lambda: subprocess.run(["umount", disk], check=False))
         place = f"--data-dir {disk}/hub --listen 127.0.0.1:{port}"
         if port == self.ports[0]:
             self.run(f"hub init {place} --kubeconfig {self.folder}/admin")
@@ -63,13 +69,21 @@ class Fleet:
             self.run("status --wait")
             token = self.run("token create --hub -o name")
             self.run(f"hub join {place} --hub 127.0.0.1:{self.ports[0]} --token {token}")
-        command = ["prlimit", f"--data={1 << 30}", "--core=0", self.program, "hub", "run", "--data-dir", disk / "hub"]
+        command = [
+            "prlimit",
+            f"--data={1 << 30}",
+            "--core=0",
+            str(self.program),
+            "hub",
+            "run",
+            f"--data-dir={disk}/hub",
+        ]
         hub = Server(command, self.env, disk.with_suffix(".log"))
         hub.start()
         cleanup.callback(hub.kill)
         return hub
 
-    def editor(self, name, team):
+    def editor(self, name: str, team: str) -> "User":
         kubeconfig = self.run(f"user create {name} --token")
         group = "rbac.authorization.k8s.io"
         binding = {
@@ -80,25 +94,27 @@ class Fleet:
             "subjects": [{"apiGroup": group, "kind": "User", "name": name}],
         }
         self.run("apply -f -", json.dumps(binding))
-        user = User(self, re.search(r"token: (\S+)", kubeconfig)[1])
+        user = User(self, re.findall(r"token: (\S+)", kubeconfig)[0])
         assert within(30, lambda: all(user.ask("GET", DATASETS.format(team)) == 200 for _ in range(10)))
         return user
 
-    def usage(self):
+    def usage(self) -> Iterator[str]:
         for port, hub in zip(self.ports, self.hubs, strict=True):
-            status = Path(f"/proc/{hub.process.pid}/status").read_text() if hub.is_running else ""
+            status = Path(f"/proc/{hub.process.pid}/status").read_text() if hub.process and hub.is_running else ""
             peak = re.search(r"VmHWM:\s*(\d+)", status)
             disk = shutil.disk_usage(self.folder / str(port)).used >> 20
             yield f"{disk} MiB of disk, at most {int(peak[1]) >> 10} MiB of memory" if peak else "ended"
 
 
 class User:
-    def __init__(self, fleet, token):
+    def __init__(self, fleet: Fleet, token: str) -> None:
         self.fleet = fleet
         self.token = token
-        self.unread = collections.deque(maxlen=UNREAD_CONNECTIONS)
+        self.unread: collections.deque[http.client.HTTPSConnection] = collections.deque(maxlen=UNREAD_CONNECTIONS)
 
-    def ask(self, method, path, body=None, media_type=JSON, reads=True):
+    def ask(
+        self, method: str, path: str, body: Document | str | None = None, media_type: str = JSON, reads: bool = True
+    ) -> Status:
         """Asks any hub, and returns the status. Without `reads`, the connection stays open with its answer unread."""
         port = random.choice(self.fleet.ports)
         connection = http.client.HTTPSConnection("127.0.0.1", port, context=self.fleet.tls, timeout=30)
@@ -116,26 +132,26 @@ class User:
         return answer.status
 
 
-def dataset(name, note_bytes):
+def dataset(name: str, note_bytes: int) -> Document:
     metadata = {"name": name, "annotations": {"note": os.urandom(note_bytes // 2).hex()}}
     return {"metadata": metadata, "spec": {"mounts": [{"name": "data", "mountPoint": f"local:///data/{name}"}]}}
 
 
-def label(number):
+def label(number: int) -> Document:
     return {"metadata": {"labels": {"seen": str(number)}}}
 
 
-def flow(number):
+def flow(number: int) -> Document:
     script = {"image": "none", "command": ["sh"], "source": "echo ${parameters.files}\n" * 4000}
     spec = {"dataset": {"name": "large", "mountPath": "/data"}, "processor": {"script": script}}
     steps = [{"name": "work", "kind": "DataProcess", "spec": spec}]
     return {"metadata": {"name": f"f{number}"}, "spec": {"parameters": {"files": "a" * 200_000}, "steps": steps}}
 
 
-def careless_scripts(ann, bob):
+def careless_scripts(ann: User, bob: User) -> dict[str, Script]:
     aliases = f"sql: &a {'a' * 100_000}\nmore: [{'*a,' * 30_000}]"
-    large = {"sql": NUMBERS.format(4000) + "select repeat('a', 10000) from n"}
-    slow = {"sql": NUMBERS.format(10**12) + "select count(*) from n"}
+    large: Document = {"sql": NUMBERS.format(4000) + "select repeat('a', 10000) from n"}
+    slow: Document = {"sql": NUMBERS.format(10**12) + "select count(*) from n"}
     return {
         "edits": lambda n: ann.ask("PATCH", f"{OWN}/large", label(n), PATCH),
         "large objects": lambda n: bob.ask("POST", OWN, dataset(f"d{n}", 200_000)),
@@ -148,7 +164,7 @@ def careless_scripts(ann, bob):
     }
 
 
-def ordinary_work(user):
+def ordinary_work(user: User) -> dict[str, Script]:
     path = DATASETS.format("other")
     return {
         "the other team's lists": lambda _: user.ask("GET", path),
@@ -157,10 +173,10 @@ def ordinary_work(user):
     }
 
 
-def repeat(script, stop):
+def repeat(script: Script, stop: threading.Event) -> tuple[collections.Counter[Status], float]:
     """Returns how often each status was seen, and the longest wait."""
-    statuses = collections.Counter()
-    longest = 0
+    statuses: collections.Counter[Status] = collections.Counter()
+    longest = 0.0
     for number in itertools.takewhile(lambda _: not stop.wait(0.2), itertools.count()):
         began = time.monotonic()
         statuses[script(number)] += 1
@@ -168,7 +184,7 @@ def repeat(script, stop):
     return statuses, longest
 
 
-def faults(fleet, minutes):
+def faults(fleet: Fleet, minutes: float) -> Iterator[str]:
     for team in ("careless", "other"):
         fleet.run(f"namespace create {team}")
     ann, bob = (fleet.editor(name, "careless") for name in ("ann", "bob"))
@@ -199,7 +215,7 @@ def faults(fleet, minutes):
     fleet.run("status --wait --hubs 3")
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=Path)
     parser.add_argument("--minutes", type=float, default=10)

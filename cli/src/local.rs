@@ -200,6 +200,7 @@ impl Federation {
             config.names.public_addresses.extend(moved_to.map(|address| address.to_string()));
             config.only_answers = purpose == Purpose::DryRun;
             config.postgres_listen = catalog.postgres_listen.take();
+            config.requests = catalog.request_limits();
             config.lineage_server.clone_from(&lineage_server);
             match Hub::start(config).await {
                 Ok(hub) => hubs.push(hub),
@@ -209,7 +210,7 @@ impl Federation {
                 }
             }
         }
-        match Self::complete(&data_dir, &mut hubs, desired, lineage_server, purpose).await {
+        match Self::complete(&data_dir, &mut hubs, desired, &catalog, purpose).await {
             Ok(client) => Ok(Self {
                 data_dir,
                 hubs,
@@ -233,7 +234,7 @@ impl Federation {
         data_dir: &Path,
         hubs: &mut Vec<RunningHub>,
         desired: usize,
-        lineage_server: Option<run::LineageServer>,
+        catalog: &CatalogOptions,
         purpose: Purpose,
     ) -> Result<Client> {
         ready(hubs).await?;
@@ -265,7 +266,8 @@ impl Federation {
             run::join(options).await.with_context(|| format!("joining hub {number}"))?;
             let mut config = HubConfig::new(hub_dir(data_dir, number));
             config.listener = Some(listener.into());
-            config.lineage_server.clone_from(&lineage_server);
+            config.requests = catalog.request_limits();
+            config.lineage_server = catalog.lineage_server()?;
             hubs.push(Hub::start(config).await.with_context(|| format!("starting hub {number}"))?);
         }
         ready(hubs).await?;

@@ -12,6 +12,7 @@ mod join_fleet;
 mod kubeconfig;
 mod log_limits;
 mod members;
+mod request_limits;
 pub mod restart;
 mod setup;
 pub mod store;
@@ -30,6 +31,7 @@ use fluvial_certs::renewal::GRACE_PERIOD;
 pub use fluvial_hub_core::openlineage::LineageServer;
 use fluvial_hub_fleet::splices::Splices;
 use fluvial_model::kinds::cluster::HubRelay;
+use fluvial_model::memory::MemoryBudget;
 use fluvial_proto::services::GrpcServices;
 use fluvial_raft::{Leadership, Store, Timings, add_peer_service};
 use fluvial_runtime::Listener;
@@ -48,6 +50,7 @@ pub use setup::{InitOptions, InitReport, init};
 pub use store::HubStore;
 
 pub use self::log_limits::LogLimits;
+pub use self::request_limits::RequestLimits;
 use crate::address::HubNames;
 use crate::api::ApiState;
 use crate::api::namespaces::Namespaces;
@@ -111,6 +114,7 @@ pub struct HubConfig {
     pub lineage_server: Option<LineageServer>,
     /// Log compaction settings.
     pub log: LogLimits,
+    pub requests: RequestLimits,
     /// Lifetime of issued certificates, including the hub's own. Each is renewed at half its lifetime.
     pub certificate_lifetime: Duration,
     /// How long after its expiry the certificate of an agent or a node is still renewed.
@@ -138,6 +142,7 @@ impl HubConfig {
             indexes_files: true,
             lineage_server: None,
             log: LogLimits::default(),
+            requests: RequestLimits::default(),
             certificate_lifetime: LEAF_LIFETIME,
             certificate_grace_period: GRACE_PERIOD,
             relay: Some(HubRelay { bytes_per_second: Some(RELAY_LIMIT), ..HubRelay::default() }),
@@ -217,7 +222,8 @@ impl Hub {
 
             let foundation = Foundation { record, keys, certificate, dialler, store, clock };
             let components = Components::new(foundation, &dir, config.names.public_addresses, lifetime, config.relay)?;
-            let serving = components.serve(listener, config.data_dir, config.certificate_grace_period)?;
+            let serving =
+                components.serve(listener, config.data_dir, config.certificate_grace_period, config.requests)?;
             let options = TaskOptions {
                 postgres_listener,
                 plans: config.plans,
@@ -344,7 +350,13 @@ impl Components {
     }
 
     /// Builds the gRPC and REST routes, and starts the server on `listener`.
-    fn serve(&self, listener: Listener, data_dir: PathBuf, grace_period: Duration) -> Result<Serving, RunError> {
+    fn serve(
+        &self,
+        listener: Listener,
+        data_dir: PathBuf,
+        grace_period: Duration,
+        limits: RequestLimits,
+    ) -> Result<Serving, RunError> {
         let Self { foundation, context, files, saver, audit, rights, namespaces, .. } = self;
         let Foundation { record, dialler: Dialler { credentials, trust_domain }, store, clock, .. } = foundation;
         let SessionContext { objects, peers, .. } = context;
@@ -355,13 +367,16 @@ impl Components {
             trust_domain: trust_domain.clone(),
         };
         let grpc = self.grpc_router(own.clone());
-        let api = api_state(objects, clock, store, files, namespaces);
+        let memory = MemoryBudget::new(limits.memory_bytes);
+        let catalog = QueryEngine::open(Arc::new(store.clone()), limits.queries).with_files(files.clone());
+        let api = api_state(objects, clock, catalog, namespaces, &memory);
         let postgres = server::postgres::server(api.clone(), rights.clone(), audit.clone());
         let requests = RequestMetrics::default();
         let metrics = MetricSources {
             started: clock.now(),
             own,
             requests: requests.clone(),
+            memory: memory.clone(),
             catalog: QueryEngine::open(Arc::new(store.clone()), Limits { connections: 1, ..Limits::default() }),
         };
         let views = ViewsState::new(
@@ -376,8 +391,14 @@ impl Components {
         let api = crate::api::router(api);
         let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views.clone(), api));
         let splices = Arc::new(Splices::new(context.registry.clone(), peers.clone(), context.relay.as_ref()));
-        let services =
-            Services { grpc, rest: crate::web::router(objects.clone(), rest), requests, peers: peers.clone(), splices };
+        let services = Services {
+            grpc,
+            rest: crate::web::router(objects.clone(), rest),
+            requests,
+            peers: peers.clone(),
+            splices,
+            memory,
+        };
         let authenticator = Authenticator {
             credentials: credentials.clone(),
             trust_domain: trust_domain.clone(),
@@ -513,15 +534,15 @@ async fn listen(address: SocketAddr) -> Result<TcpListener, RunError> {
 fn api_state(
     objects: &Objects,
     clock: &SharedClock,
-    store: &HubStore,
-    files: &Arc<FileIndex>,
+    catalog: QueryEngine,
     namespaces: &Namespaces,
+    memory: &MemoryBudget,
 ) -> ApiState {
-    let catalog = Arc::new(QueryEngine::open(Arc::new(store.clone()), Limits::default()).with_files(files.clone()));
     ApiState {
         objects: objects.clone(),
         clock: clock.clone(),
-        catalog,
+        catalog: Arc::new(catalog),
+        memory: memory.account(""),
         watches: Watches::default(),
         namespaces: namespaces.clone(),
         deleted_runtimes: Default::default(),

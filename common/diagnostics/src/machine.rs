@@ -39,3 +39,53 @@ pub async fn measure(name: &str, directories: &[PathBuf], serves_mounts: bool) -
         ..Machine::default()
     }
 }
+
+/// The most memory that this process can use: the least of the machine's memory, the limits of its control groups, and
+/// its resource limits.
+#[must_use]
+pub fn memory_limit() -> Option<u64> {
+    memory_limit_in(&|path| std::fs::read_to_string(path).unwrap_or_default())
+}
+
+fn memory_limit_in(read: &dyn Fn(&Path) -> String) -> Option<u64> {
+    let number = |path: &Path, label: &str| {
+        read(path).lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next()?.parse::<u64>().ok())
+    };
+    let mut limits = vec![number(Path::new("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10)];
+    limits.extend(["Max data size", "Max address space"].map(|label| number(Path::new("/proc/self/limits"), label)));
+    for line in read(Path::new("/proc/self/cgroup")).lines() {
+        let (top, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        limits.extend(groups.map(|group| number(&Path::new(top).join(group).join(file), "")));
+    }
+    limits.into_iter().flatten().min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_on_memory_counts() {
+        let limit = |extra: (&'static str, &'static str)| {
+            let files = [
+                extra,
+                ("/proc/meminfo", "MemTotal:  8 kB\nMemFree: 1 kB\n"),
+                ("/proc/self/limits", "Max data size  unlimited  unlimited  bytes\n"),
+                ("/proc/self/cgroup", "4:memory:/old\n0::/pods/hub\n"),
+                ("/sys/fs/cgroup/pods/hub/memory.max", "max\n"),
+            ];
+            memory_limit_in(&|path| {
+                files.iter().find(|file| path == Path::new(file.0)).map_or("", |file| file.1).into()
+            })
+        };
+        assert_eq!(limit(("/other", "1")), Some(8192));
+        assert_eq!(limit(("/sys/fs/cgroup/pods/memory.max", "500\n")), Some(500));
+        assert_eq!(limit(("/sys/fs/cgroup/memory/memory.limit_in_bytes", "600\n")), Some(600));
+        assert_eq!(limit(("/proc/self/limits", "Max data size  700  unlimited  bytes\n")), Some(700));
+    }
+}

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use fluvial_base::footprint::Footprint;
 use fluvial_base::limits::{MAX_BODY, MAX_OBJECT_DEPTH, MAX_OPEN, bracket_beyond};
+use fluvial_base::memory::{Account, Reservation};
 use fluvial_base::yaml;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_kinds::field::FieldErrors;
@@ -19,10 +20,12 @@ use fluvial_kinds::field::Path;
 use fluvial_kinds::kinds::{BackupRepository, Dataset, Storage};
 use fluvial_kinds::resource::{DecodeError, Kind, Resource as _};
 use fluvial_kinds::{credentials, dialect, readiness};
+use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::negotiate::content_type;
 use super::options::FieldValidation;
 use super::patch::depth;
 
@@ -35,6 +38,8 @@ const MAX_CONCURRENT_BODIES: usize = 16;
 /// Maximum large bodies processed concurrently: one, because decoding occupies a shared thread and much memory. A list
 /// of numbers grows 16-fold when parsed and is held three times during decoding: about 75 MB.
 const MAX_CONCURRENT_LARGE_BODIES: usize = 1;
+/// How often a parsed body is held in memory while it is decoded.
+const COPIES: usize = 3;
 /// How long a large body waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -47,6 +52,7 @@ static LARGE_BODY_PERMITS: LazyLock<Arc<Semaphore>> =
 pub struct Received {
     bytes: Bytes,
     _permit: Option<OwnedSemaphorePermit>,
+    memory: Option<Reservation>,
 }
 
 impl Deref for Received {
@@ -65,7 +71,27 @@ pub async fn read(body: Body) -> Result<Received, ApiError> {
     let received = tokio::time::timeout(BODY_TIMEOUT, receive(body)).await;
     let (bytes, receiving) = received.map_err(|_| ApiError::TooSlow { seconds: BODY_TIMEOUT.as_secs() })??;
     let permit = if receiving.is_some() { Some(permit(&LARGE_BODY_PERMITS).await?) } else { None };
-    Ok(Received { bytes, _permit: permit })
+    Ok(Received { bytes, _permit: permit, memory: None })
+}
+
+/// Reads a body that will be parsed, and reserves the memory for that.
+///
+/// # Errors
+/// As [`read`], and 413 or 429 if the user's memory has no room.
+pub async fn read_document(body: Body, headers: &HeaderMap, memory: &Account) -> Result<Received, ApiError> {
+    let received = read(body).await?;
+    let is_yaml = content_type(headers).contains("yaml") && bracket_beyond(&received, MAX_OPEN).is_none();
+    let footprint = if is_yaml { measure_yaml(&received)? } else { Footprint::of_json(&received) };
+    let memory = memory.reserve(received.len() + COPIES * footprint.memory, "request bodies")?;
+    Ok(Received { memory: Some(memory), ..received })
+}
+
+impl Received {
+    /// Releases the body and its permit, and returns the reservation for what was parsed from it.
+    #[must_use]
+    pub fn into_reservation(self) -> Option<Reservation> {
+        self.memory
+    }
 }
 
 async fn receive(mut body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>), ApiError> {

@@ -5,10 +5,8 @@
 //! computes the tables that come from manifests. The dialect is in `fluvial_hub_sql`.
 //!
 //! Invariants: a statement reads only public columns of rows that its caller may list ([`row_filter`]) and ends by its
-//! deadline; at most [`Limits::connections`] run at once and none queues longer than [`Limits::wait`]; sorts and
-//! intermediate results spill to temporary files, so memory is bounded by a few megabytes plus the result.
-//!
-//! No single user can occupy all connections: see [`QueryEngine::for_user`].
+//! deadline; at most [`Limits::connections`] run at once, and users take turns at them; sorts and intermediate results
+//! spill to temporary files, and a statement's values and its result are reserved from its user's memory.
 //!
 //! Deliberately absent: writes (done by the store) and freshness (the caller makes a linearizable read first).
 
@@ -22,33 +20,33 @@ mod query;
 mod restricted;
 pub mod row_filter;
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use fluvial_base::memory::{Account, Reservation};
 use fluvial_base::text::plain;
 use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
+use fluvial_hub_sql::query::{RESULTS, ValueMemory};
 use fluvial_kinds::catalog::{Column, TABLES, Table};
+use fluvial_runtime::Turns;
 use jiff::Timestamp;
 use rusqlite::Statement;
 use rusqlite::types::ValueRef;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use self::comparison::Fingerprint;
 pub use self::files::{FileIndex, run_indexer};
 use self::outages::Outages;
 pub use self::outages::PendingOutage;
 use self::pool::Pool;
+use self::query::Deadline;
 pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
-use self::query::{Deadline, lock};
 use self::restricted::{RestrictedConnection, Scope};
 pub use self::row_filter::RowFilter;
 
-/// How long a statement waits behind other statements of the same user: longer than two statements that run to their
-/// time limit.
-const OWN_WAIT: Duration = Duration::from_secs(11);
+/// A result's reservation grows by at least this much, so that few rows take the budget's lock.
+const RESERVATION_STEP: usize = 16 * 1024;
 /// Clients of every release send statements that rely on SQLite's rules.
 const DEFAULT_RULES: Rules = Rules::Sqlite;
 
@@ -66,12 +64,9 @@ pub struct QueryEngine {
     source: Arc<dyn CatalogSource>,
     files: Option<Arc<FileIndex>>,
     limits: Limits,
-    permits: Arc<Semaphore>,
-    /// A semaphore for each user who has a statement running or waiting, which limits the user's connections.
-    users: Arc<Mutex<HashMap<String, Weak<Semaphore>>>>,
-    /// The semaphore of the user that this handle was made for, if any.
-    own_permits: Option<Arc<Semaphore>>,
-    user: String,
+    connections: Turns,
+    /// The user that this handle was made for, if any, and that user's memory.
+    memory: Account,
     idle: Arc<Pool>,
     outages: Arc<Outages>,
 }
@@ -80,34 +75,27 @@ impl QueryEngine {
     /// An engine over the catalog of `source`. Files are opened when they are needed.
     #[must_use]
     pub fn open(source: Arc<dyn CatalogSource>, limits: Limits) -> Self {
-        let permits = Arc::new(Semaphore::new(limits.connections));
         Self {
             source,
             files: None,
             limits,
-            permits,
-            users: Arc::default(),
-            own_permits: None,
-            user: String::new(),
+            connections: Turns::with_headroom(limits.connections),
+            memory: Account::default(),
             idle: Arc::default(),
             outages: Arc::default(),
         }
     }
 
-    /// A handle to this engine for one user's statements. The user may occupy all connections but one; further
-    /// statements wait in order.
+    /// A handle to this engine for the statements of the user who has this account. One user alone may occupy half of
+    /// the connections.
     #[must_use]
-    pub fn for_user(&self, name: &str) -> Self {
-        let mut users = lock(&self.users);
-        users.retain(|_, permits| permits.strong_count() > 0);
-        let known = users.get(name).and_then(Weak::upgrade);
-        let permits = known.unwrap_or_else(|| Arc::new(Semaphore::new(self.connections_per_user())));
-        users.insert(name.to_owned(), Arc::downgrade(&permits));
-        Self { own_permits: Some(permits), user: name.into(), ..self.clone() }
+    pub fn for_user(&self, memory: Account) -> Self {
+        Self { memory, ..self.clone() }
     }
 
-    fn connections_per_user(&self) -> usize {
-        self.limits.connections.saturating_sub(1).max(1)
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.limits
     }
 
     /// An engine over the same data, with its own limits and connections.
@@ -167,9 +155,9 @@ impl QueryEngine {
         format: Format,
         row_filter: &RowFilter,
     ) -> Result<Answer, QueryError> {
-        let limits = self.limits;
+        let (limits, memory) = (self.limits, self.memory.empty(RESULTS));
         self.run(self.translator(sql, rules), row_filter, Arc::default(), move |statement, translation| {
-            collect(statement, translation, format, &limits, |_| {})
+            collect(statement, translation, format, &limits, memory, |_| {})
         })
         .await
     }
@@ -186,12 +174,13 @@ impl QueryEngine {
         row_filter: &RowFilter,
     ) -> Result<(Answer, Option<String>), QueryError> {
         let (limits, for_postgres) = (self.limits, self.translator(sql, Rules::Postgres));
+        let memory = self.memory.empty(RESULTS);
         let first =
             self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
                 let may_differ = translation.has_default_rules
                     && for_postgres().ok().is_none_or(|other| other.differs_from(translation));
                 let mut fingerprint = Fingerprint::default();
-                let answer = collect(statement, translation, format, &limits, |cell| fingerprint.add(cell))?;
+                let answer = collect(statement, translation, format, &limits, memory, |cell| fingerprint.add(cell))?;
                 Ok((answer, may_differ.then(|| fingerprint.finish())))
             });
         let (answer, given) = first.await?;
@@ -243,7 +232,7 @@ impl QueryEngine {
     }
 
     fn translator(&self, sql: &str, rules: Rules) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
-        let (sql, user) = (sql.to_owned(), self.user.clone());
+        let (sql, user) = (sql.to_owned(), self.memory.user().to_owned());
         move || {
             let context = Context::new(TABLES, rules, &user, Timestamp::now());
             translate(&sql, &context).map_err(|error| match error.exceeded_limit() {
@@ -260,26 +249,27 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>, &Translation) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
-        let own_permit = match &self.own_permits {
-            Some(permits) => Some(acquire(permits, self.connections_per_user(), OWN_WAIT).await?),
-            None => None,
-        };
-        let permit = acquire(&self.permits, self.limits.connections, self.limits.wait).await?;
+        let waited = self.limits.wait();
+        let turn = tokio::time::timeout(waited, self.connections.take(self.memory.user())).await;
+        let turn =
+            turn.map_err(|_| QueryError::Busy { running: self.limits.connections - self.connections.free(), waited })?;
         let (source, limits, idle, row_filter) =
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), row_filter.clone());
-        let (files, outages) = (self.files.clone(), Arc::clone(&self.outages));
-        // If the caller goes away, the task still ends by its deadline, and releases its permit only then.
+        let (files, outages, memory) = (self.files.clone(), Arc::clone(&self.outages), self.memory.clone());
+        // If the caller goes away, the task still ends by its deadline, and releases its connection only then.
         let task = fluvial_runtime::spawn_blocking(move || {
-            let _permits = (permit, own_permit);
+            let _turn = turn;
             let translation = translate()?;
+            let values = ValueMemory::reserve(&translation.sql, limits.value_bytes, &memory)?;
+            let limits = Limits { value_bytes: values.limit, ..limits };
             let is_inlined = row_filter != RowFilter::All && translation.only_compares();
             let scope =
                 Scope { generation: source.generation(), row_filter, is_inlined, outages: outages.pending(&*source)? };
             let connection = match idle.take(&scope) {
                 Some(connection) => connection,
-                None => RestrictedConnection::open(&source.path(), &limits, &scope, files)?,
+                None => RestrictedConnection::open(&source.path(), &scope, files)?,
             };
-            connection.begin(Deadline { time: Instant::now() + limits.time, cancelled });
+            connection.begin(Deadline { time: Instant::now() + limits.time, cancelled }, limits.value_bytes);
             let mut is_explain = false;
             let result = select(&connection, &translation).and_then(|mut statement| {
                 is_explain = statement.is_explain() != 0;
@@ -293,7 +283,11 @@ impl QueryEngine {
             // A connection whose file may be gone or broken is not used again.
             let is_sound = matches!(
                 result,
-                Ok(_) | Err(QueryError::Refused { .. } | QueryError::Limit { .. } | QueryError::Sql { .. })
+                Ok(_)
+                    | Err(QueryError::Refused { .. }
+                        | QueryError::Limit { .. }
+                        | QueryError::Sql { .. }
+                        | QueryError::Memory(_))
             );
             // Do not reuse a connection whose views' secret names may have been revealed. EXPLAIN shows them, and so
             // might an error.
@@ -305,11 +299,6 @@ impl QueryEngine {
         });
         task.await.map_err(|_| QueryError::Ended)?
     }
-}
-
-async fn acquire(permits: &Arc<Semaphore>, running: usize, wait: Duration) -> Result<OwnedSemaphorePermit, QueryError> {
-    let permit = tokio::time::timeout(wait, Arc::clone(permits).acquire_owned()).await;
-    permit.ok().and_then(Result::ok).ok_or(QueryError::Busy { running, waited: wait })
 }
 
 fn select<'a>(connection: &'a RestrictedConnection, translation: &Translation) -> Result<Statement<'a>, Failure> {
@@ -328,6 +317,7 @@ fn collect(
     translation: &Translation,
     format: Format,
     limits: &Limits,
+    mut memory: Reservation,
     mut observe: impl FnMut(ValueRef<'_>),
 ) -> Result<Answer, Failure> {
     let over = |limit: String| Failure::Query(QueryError::Limit { limit });
@@ -347,8 +337,13 @@ fn collect(
         if sink.size() > limits.bytes {
             return Err(over(format!("the answer has more than {} bytes; select less", limits.bytes)));
         }
+        // A buffer doubles its capacity when it grows, and the Arrow format copies its cells at the end.
+        if 2 * sink.size() > memory.bytes() {
+            memory.resize(2 * sink.size() + RESERVATION_STEP).map_err(|refusal| Failure::Query(refusal.into()))?;
+        }
     }
-    let (bytes, media_type) = sink.finish().map_err(Failure::Query)?;
+    let (mut bytes, media_type) = sink.finish().map_err(Failure::Query)?;
+    bytes.shrink_to_fit();
     Ok(Answer { bytes, media_type, rows: count })
 }
 

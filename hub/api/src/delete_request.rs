@@ -1,6 +1,8 @@
 //! ① DELETE requests for one object or a collection: their options and responses.
 
 use axum::response::Response;
+use fluvial_base::footprint::Footprint;
+use fluvial_base::memory::Account;
 use fluvial_hub_core::admission;
 use fluvial_hub_core::copies::describe_copies;
 use fluvial_hub_core::delete::{DeleteOutcome, Deletion, Preconditions, delete_object};
@@ -17,7 +19,7 @@ use serde_json::json;
 use super::body::{self, BodyFormat};
 use super::negotiate::content_type;
 use super::options::Options;
-use super::read::{answer, collect};
+use super::read::{self, answer};
 use super::state::ApiState;
 use super::write::warn;
 use super::{copies, fleet_keys, protobuf};
@@ -145,19 +147,34 @@ pub async fn delete_collection(
     may_delete(target.kind)?;
     let deletion = parse_deletion(options, headers, bytes)?;
     let info = &target.kind.info;
-    let listed = collect(state, target, options).await?;
-    let (mut items, mut kept) = (Vec::new(), Vec::new());
-    for object in listed.objects {
-        let (namespace, name) = (stored::meta(&object, "namespace"), stored::meta(&object, "name"));
-        kept.extend(copies::within(state, info, name).await);
-        match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
-            Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => items.push(object),
-            // Deleted concurrently.
-            Err(ApiError::NotFound(_)) => {}
-            Err(error) => return Err(error),
-        }
+    // Deletions free memory and space, so they go on when the user's share is full. Only their answer is shortened.
+    let unlimited = ApiState { memory: Account::default(), ..state.clone() };
+    let mut pages = read::pages(&unlimited, target, options).await?;
+    let mut names = Vec::new();
+    while let Some(objects) = pages.next(state).await? {
+        let name = |object| ["namespace", "name"].map(|field| stored::meta(object, field).to_owned());
+        names.extend(objects.iter().map(name));
     }
-    kept.extend(items.iter().flat_map(|object| describe_copies(info, object)));
+    let mut memory = state.memory.empty("deleted objects");
+    let (mut items, mut kept) = (Vec::new(), Vec::new());
+    for [namespace, name] in &names {
+        kept.extend(copies::within(state, info, name).await);
+        let object =
+            match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
+                Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => object,
+                // Deleted concurrently.
+                Err(ApiError::NotFound(_)) => continue,
+                Err(error) => return Err(error),
+            };
+        kept.extend(describe_copies(info, &object));
+        let fits = memory.grow(3 * Footprint::of_value(&object).memory).is_ok();
+        let metadata = json!({ "namespace": namespace, "name": name, "uid": stored::meta(&object, "uid") });
+        items.push(if fits {
+            object
+        } else {
+            json!({ "kind": info.kind, "apiVersion": info.api_version(), "metadata": metadata })
+        });
+    }
     let metadata = json!({ "resourceVersion": state.objects.store.revision().to_string() });
     let list = json!({
         "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items,

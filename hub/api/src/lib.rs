@@ -36,6 +36,7 @@ pub mod negotiate;
 pub mod openapi;
 pub mod options;
 mod ownership;
+mod pages;
 pub mod patch;
 pub mod protobuf;
 pub mod read;
@@ -43,6 +44,7 @@ mod restore_scope;
 pub mod reviews;
 mod scale;
 pub mod selection;
+pub mod sending;
 mod shared_mounts;
 mod sql;
 mod state;
@@ -75,6 +77,7 @@ use http::{Method, StatusCode};
 use self::checks::wrong_method;
 pub use self::checks::{allowed, caller};
 use self::options::Options;
+pub use self::sql::QUERY_PATH;
 pub use self::state::{ApiState, RuntimeCheck, Starting};
 pub use self::trust::{is_administrator, withdraw as withdraw_trust};
 use crate::catalog::RowFilter;
@@ -93,7 +96,7 @@ pub fn routes() -> Vec<(&'static str, MethodRouter<ApiState>)> {
         ("/readyz", any(ready)),
         ("/version", any(version)),
         ("/version/", any(version)),
-        (sql::QUERY_PATH, any(query)),
+        (QUERY_PATH, any(query)),
         (sql::SCHEMA_PATH, any(query_schema)),
         ("/api", any(serve)),
         ("/api/", any(serve)),
@@ -140,16 +143,16 @@ pub const QUERY_RESOURCE: ActionTarget<'_> =
     ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "query", subresource: "", namespace: "", name: "" };
 
 async fn query(State(state): State<ApiState>, request: Request) -> Response {
+    let state = state.for_caller(request.extensions());
     let answer = async {
         allowed(request.extensions(), Verb::Query, QUERY_RESOURCE, None)?;
         if request.method() != Method::POST {
             return Err(wrong_method(request.method(), "query: send it with POST"));
         }
         let (parts, body) = request.into_parts();
-        let bytes = body::read(body).await?;
+        let bytes = body::read_document(body, &parts.headers, &state.memory).await?;
         let (caller, rights) = caller(&parts.extensions);
-        let user = caller.user_info().map_or("", |who| who.user);
-        sql::query(&state, &parts, bytes, user, &RowFilter::of(&rights, &caller)).await
+        sql::query(&state, &parts, bytes, &RowFilter::of(&rights, &caller)).await
     };
     answer.await.unwrap_or_else(ApiError::into_response)
 }
@@ -164,7 +167,7 @@ async fn query_schema(State(state): State<ApiState>, request: Request) -> Respon
 }
 
 async fn serve(State(state): State<ApiState>, request: Request) -> Response {
-    answer(&state, request).await.unwrap_or_else(ApiError::into_response)
+    answer(&state.for_caller(request.extensions()), request).await.unwrap_or_else(ApiError::into_response)
 }
 
 async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError> {
@@ -191,7 +194,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     };
     let rest = segments.get(skip..).unwrap_or_default();
     if let Some(review) = reviews::requested_review(group, version, &texts[skip..]) {
-        return reviews::answer(review, &parts, body).await;
+        return reviews::answer(review, &parts, body, &state.memory).await;
     }
     let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
     let options = Options::parse(parts.uri.query())?;
@@ -259,16 +262,17 @@ async fn act(
 ) -> Result<Response, ApiError> {
     let headers = &parts.headers;
     let name = target.name.as_deref().unwrap_or_default();
+    let document = body::read_document(body, headers, &state.memory);
     match verb {
         Verb::Get => read::get(state, target, name, options, headers).await,
         Verb::List => read::list(state, target, options, headers).await,
         Verb::Watch => watch::watch(state, target, options, parts).await,
-        Verb::Create => write::create(state, target, options, parts, &body::read(body).await?).await,
-        Verb::Update => write::update(state, target, name, options, parts, &body::read(body).await?).await,
-        Verb::Patch => write::patch(state, target, name, options, parts, &body::read(body).await?).await,
-        Verb::Delete => delete_request::delete(state, target, name, options, headers, &body::read(body).await?).await,
+        Verb::Create => write::create(state, target, options, parts, &document.await?).await,
+        Verb::Update => write::update(state, target, name, options, parts, &document.await?).await,
+        Verb::Patch => write::patch(state, target, name, options, parts, &document.await?).await,
+        Verb::Delete => delete_request::delete(state, target, name, options, headers, &document.await?).await,
         Verb::DeleteCollection => {
-            delete_request::delete_collection(state, target, options, headers, &body::read(body).await?).await
+            delete_request::delete_collection(state, target, options, headers, &document.await?).await
         }
         Verb::Query | Verb::Bind | Verb::Escalate | Verb::Impersonate => {
             Err(wrong_method(&Method::POST, target.kind.info.plural))

@@ -2,10 +2,10 @@
 //!
 //! Invariants: all pages of a list show one revision; a read without `resourceVersion` is linearizable.
 
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
+use fluvial_base::memory::Reservation;
 use fluvial_base::reason::Reason;
 use fluvial_base::store::Revision;
-use fluvial_hub_core::objects::PAGE;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject, json_response};
 use fluvial_hub_core::stored;
@@ -13,6 +13,7 @@ use fluvial_kinds::kinds::Dataset;
 use fluvial_kinds::readiness::{self, Server};
 use fluvial_kinds::resource::{Kind, Resource as _};
 use fluvial_raft::{Consistency, ListRequest, StoreError};
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 
@@ -21,6 +22,7 @@ use super::catalog::PendingOutage;
 use super::continuation::Continuation;
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
+use super::pages::{Pages, Position};
 use super::selection::Selection;
 use super::state::ApiState;
 use super::table::{self, Include};
@@ -123,15 +125,6 @@ pub async fn get(
     answer(state, target, headers, options, StatusCode::OK, &held.object)
 }
 
-/// The result of a list.
-pub struct Listed {
-    pub objects: Vec<Value>,
-    pub revision: Revision,
-    /// The token of the next page, empty at the end.
-    pub next: String,
-    pub remaining: Option<u64>,
-}
-
 /// `GET` of a collection.
 ///
 /// # Errors
@@ -142,42 +135,95 @@ pub async fn list(
     options: &Options,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
-    shape(headers)?;
-    answer_list(state, target, options, headers, collect(state, target, options).await?).await
+    let mut answer = ListAnswer::new(state, target, options, headers)?;
+    let mut pages = pages(state, target, options).await?;
+    while let Some(objects) = pages.next(state).await? {
+        answer.add(objects).await?;
+    }
+    answer.finish(&pages.position)
 }
 
-/// Renders a list in the requested representation.
-pub(super) async fn answer_list(
-    state: &ApiState,
-    target: &Target,
-    options: &Options,
-    headers: &HeaderMap,
-    mut listed: Listed,
-) -> Result<Response, ApiError> {
-    let shape = shape(headers)?;
-    add_outages(state, target.kind, &mut listed.objects).await;
-    let mut metadata = json!({ "resourceVersion": listed.revision.to_string() });
-    if !listed.next.is_empty() {
-        metadata["continue"] = json!(listed.next);
-        if let Some(remaining) = listed.remaining {
-            metadata["remainingItemCount"] = json!(remaining);
+/// A list in the requested representation. Each page becomes text at once, which takes a tenth of the objects' memory.
+pub(super) struct ListAnswer<'a> {
+    state: &'a ApiState,
+    kind: &'a Kind,
+    headers: &'a HeaderMap,
+    shape: Shape,
+    include: Include,
+    /// The items so far, separated by commas.
+    items: String,
+    memory: Reservation,
+}
+
+impl<'a> ListAnswer<'a> {
+    pub fn new(
+        state: &'a ApiState,
+        target: &'a Target,
+        options: &Options,
+        headers: &'a HeaderMap,
+    ) -> Result<Self, ApiError> {
+        Ok(Self {
+            state,
+            kind: target.kind,
+            headers,
+            shape: shape(headers)?,
+            include: Include::parse(options.text("includeObject")),
+            items: String::new(),
+            memory: state.memory.empty("lists (page them with `limit`)"),
+        })
+    }
+
+    pub async fn add(&mut self, mut objects: Vec<Value>) -> Result<(), ApiError> {
+        add_outages(self.state, self.kind, &mut objects).await;
+        let (list, field) = self.render(objects, &Value::Null);
+        for item in list[field].as_array().into_iter().flatten() {
+            let separator = if self.items.is_empty() { "" } else { "," };
+            let text = item.to_string();
+            // A string doubles its capacity when it grows.
+            self.memory.grow(2 * (separator.len() + text.len()))?;
+            self.items.extend([separator, &text]);
+        }
+        Ok(())
+    }
+
+    pub fn finish(self, position: &Position) -> Result<Response, ApiError> {
+        let mut metadata = json!({ "resourceVersion": position.revision.to_string() });
+        if !position.next.is_empty() {
+            metadata["continue"] = json!(position.next);
+            if let Some(remaining) = position.remaining {
+                metadata["remainingItemCount"] = json!(remaining);
+            }
+        }
+        let (empty, field) = self.render(Vec::new(), &metadata);
+        let empty = empty.to_string();
+        let opening = format!("\"{field}\":[");
+        let missing = || ApiError::Internal { message: format!("a list has no field {field}") };
+        let (before, after) = empty.split_at(empty.find(&opening).ok_or_else(missing)? + opening.len());
+        let mut body = self.items;
+        body.insert_str(0, before);
+        body.push_str(after);
+        body.shrink_to_fit();
+        Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
+    }
+
+    /// A list of these objects, and the name of its field that has an item for each.
+    fn render(&self, objects: Vec<Value>, metadata: &Value) -> (Value, &'static str) {
+        let info = &self.kind.info;
+        match self.shape {
+            Shape::Object => {
+                let kind = format!("{}List", info.kind);
+                let mut list = json!({ "kind": kind, "apiVersion": info.api_version(), "metadata": metadata });
+                list["items"] = objects.into_iter().map(|object| shown(self.kind, object)).collect();
+                (list, "items")
+            }
+            Shape::Metadata => (table::metadata_list(&objects, metadata), "items"),
+            Shape::Table => {
+                let mut table = table::table(info, &objects, metadata, self.include, self.state.clock.now());
+                table::format_sizes(&mut table, self.headers);
+                (table, "rows")
+            }
         }
     }
-    let info = &target.kind.info;
-    let body = match shape {
-        Shape::Object => {
-            let items: Value = listed.objects.into_iter().map(|object| shown(target.kind, object)).collect();
-            json!({ "kind": format!("{}List", info.kind), "apiVersion": info.api_version(), "metadata": metadata, "items": items })
-        }
-        Shape::Metadata => table::metadata_list(&listed.objects, &metadata),
-        Shape::Table => {
-            let include = Include::parse(options.text("includeObject"));
-            let mut table = table::table(info, &listed.objects, &metadata, include, state.clock.now());
-            table::format_sizes(&mut table, headers);
-            table
-        }
-    };
-    Ok(json_response(StatusCode::OK, &body))
 }
 
 /// Builds the store request for a list's first read: its fixed revision if any, its consistency, and the key to begin
@@ -218,45 +264,15 @@ async fn start(state: &ApiState, prefix: &str, options: &Options, limited: bool)
     Ok(request)
 }
 
-/// Reads the objects of a collection that the selectors match. If the request has a `limit`, returns only one page.
-///
-/// # Errors
-/// See [`list`].
-pub async fn collect(state: &ApiState, target: &Target, options: &Options) -> Result<Listed, ApiError> {
+/// The objects of a collection that the selectors match, up to the request's `limit`.
+pub(super) async fn pages(state: &ApiState, target: &Target, options: &Options) -> Result<Pages, ApiError> {
     let selection = Selection::read(options, &target.kind.info)?;
-    let prefix = selection.prefix(target);
     let limit = options.limit()?;
-    let mut request = start(state, &prefix, options, limit.is_some()).await?;
-    request.counts_remaining = limit.is_some() && selection.is_everything();
-    let mut objects = Vec::new();
-    loop {
-        // Without a selector, read only as many objects as are returned.
-        let requested = limit.map_or(PAGE, |limit| limit - objects.len());
-        request.limit = Some(if selection.is_everything() { requested.min(PAGE) } else { PAGE });
-        let page = state.objects.store.list(request.clone()).await.map_err(|error| expired(error, options))?;
-        let count = page.items.len();
-        request.revision = Some(page.revision);
-        request.consistency = Consistency::Stale;
-        for (position, kv) in page.items.iter().enumerate() {
-            let object = stored::decode(&state.objects, target.kind, kv, kv.mod_revision)?;
-            if selection.matches(&object) {
-                objects.push(object);
-            }
-            let unread = position + 1 < count || page.more;
-            if limit.is_some_and(|limit| objects.len() >= limit) && unread {
-                let continuation = Continuation { revision: page.revision, after: kv.key.clone() };
-                let next = continuation.seal(&state.objects.vault, &prefix)?;
-                return Ok(Listed { objects, revision: page.revision, next, remaining: page.remaining });
-            }
-        }
-        if !page.more {
-            return Ok(Listed { objects, revision: page.revision, next: String::new(), remaining: None });
-        }
-        request.after = page.items.last().map(|kv| kv.key.clone());
-    }
+    let first = start(state, &selection.prefix(target), options, limit.is_some()).await?;
+    Ok(Pages::new(state, target, selection, first, limit))
 }
 
-/// Like [`collect`], with the same selectors and `resourceVersion` options, but reads only the object with this name.
+/// Like [`pages`], with the same selectors and `resourceVersion` options, but reads only the object with this name.
 pub(super) async fn select_by_name(
     state: &ApiState,
     target: &Target,
@@ -271,14 +287,4 @@ pub(super) async fn select_by_name(
     let Some(kv) = page.items.iter().find(|kv| kv.key == key) else { return Ok(None) };
     let object = stored::decode(&state.objects, target.kind, kv, kv.mod_revision)?;
     if selection.matches(&object) { Ok(Some(object)) } else { Ok(None) }
-}
-
-/// Reports compaction during a paged list as an expired continue token.
-fn expired(error: StoreError, options: &Options) -> ApiError {
-    match error {
-        StoreError::Compacted { .. } if options.text("continue").is_some() => ApiError::Expired {
-            message: "the provided continue token is too old: begin the list again without it".into(),
-        },
-        other => other.into(),
-    }
 }

@@ -9,6 +9,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
+use fluvial_base::memory::Account;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_hub_core::status::{ApiError, json_response};
@@ -98,7 +99,7 @@ struct Path {
 ///
 /// # Errors
 /// 403 without permission to create it, 400 if it is malformed.
-pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Response, ApiError> {
+pub async fn answer(review: Review<'_>, parts: &Parts, body: Body, memory: &Account) -> Result<Response, ApiError> {
     let (group, resource, kind) = review.names();
     if parts.method != Method::POST {
         return Err(wrong_method(&parts.method, resource));
@@ -106,7 +107,7 @@ pub async fn answer(review: Review<'_>, parts: &Parts, body: Body) -> Result<Res
     let namespace = if let Review::LocalAccess { namespace } = review { namespace } else { "" };
     let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
     allowed(&parts.extensions, Verb::Create, on, None)?;
-    let bytes = body::read(body).await?;
+    let bytes = body::read_document(body, &parts.headers, memory).await?;
     let media_type = content_type(&parts.headers);
     let mut object = if media_type == protobuf::MEDIA_TYPE {
         let malformed = || ApiError::BadRequest(format!("the body is not a valid protobuf encoding of a {kind}"));

@@ -47,19 +47,18 @@ pub async fn query(
     state: &ApiState,
     request: &Parts,
     bytes: body::Received,
-    user: &str,
     row_filter: &RowFilter,
 ) -> Result<Response, ApiError> {
     let value = body::parse(&bytes, BodyFormat::of(&content_type(&request.headers))?, false)?;
     // Release a large body's permit before the statement waits for a connection.
-    drop(bytes);
+    let _memory = bytes.into_reservation();
     let question: QueryRequest = serde_json::from_value(value)
         .map_err(|error| ApiError::BadRequest(format!("the body is not a valid query: {error}")))?;
     if question.consistency == Freshness::Linearizable {
         // A linearizable read makes sure that this replica has applied every acknowledged write.
         state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     }
-    let catalog = state.catalog.for_user(user);
+    let catalog = state.catalog.for_user(state.memory.clone());
     // These options are query parameters, because earlier hubs would refuse unknown fields in the body.
     let is_asked = |option| request.uri.query().unwrap_or_default().split('&').any(|pair| pair == option);
     let (answer, warning) = if is_asked("rules=postgresql") {
@@ -88,6 +87,7 @@ impl From<QueryError> for ApiError {
     fn from(error: QueryError) -> Self {
         match error {
             QueryError::Busy { .. } => Self::TooManyRequests { message: error.to_string() },
+            QueryError::Memory(refusal) => refusal.into(),
             QueryError::Limit { .. } => Self::QueryLimit { message: error.to_string() },
             QueryError::Refused { .. } | QueryError::Sql { .. } => Self::BadRequest(error.to_string()),
             QueryError::Open { .. } | QueryError::Manifest { .. } => {

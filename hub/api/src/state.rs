@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use fluvial_hub_core::access::Verb;
+use fluvial_base::memory::Account;
+use fluvial_hub_core::access::{Caller, Verb};
 use fluvial_hub_core::admission::AdmissionError;
 use fluvial_hub_core::audit::{AuditAction, Origin};
 use fluvial_hub_core::clock::SharedClock;
@@ -47,9 +48,17 @@ pub struct ApiState {
     pub namespaces: Namespaces,
     pub deleted_runtimes: DeletedRuntimes,
     pub check_runtimes: RuntimeCheck,
+    /// The share of the hub's memory budget that the request's user has.
+    pub memory: Account,
 }
 
 impl ApiState {
+    /// A per-request copy that reserves memory in the caller's name.
+    pub(super) fn for_caller(self, extensions: &Extensions) -> Self {
+        let user = extensions.get::<Caller>().and_then(Caller::user_info).map_or("", |who| who.user);
+        Self { memory: self.memory.budget().account(user), ..self }
+    }
+
     /// A per-request copy whose writes are audited as `verb` on `target`.
     pub(super) fn recorded(&self, extensions: &Extensions, verb: Verb, target: &Target) -> Self {
         let origin = Origin::of(extensions);

@@ -23,7 +23,8 @@ use serde_json::{Value, json};
 
 use super::checks::caller;
 use super::options::Options;
-use super::read::{self, Listed};
+use super::pages::Position;
+use super::read::{self, ListAnswer};
 use super::state::ApiState;
 
 const METADATA: &str = "apiVersion kind metadata/name metadata/uid metadata/labels metadata/creationTimestamp";
@@ -57,15 +58,18 @@ pub(super) async fn answer(
     if target.part != Part::Whole || !(is_place || is_everywhere) || own.is_empty() {
         return Ok(None);
     }
-    let mut listed =
-        Listed { objects: Vec::new(), revision: state.objects.store.revision(), next: String::new(), remaining: None };
+    let position = Position { revision: state.objects.store.revision(), ..Position::default() };
     let options = &options.without_paging();
     if is_everywhere {
+        let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
         for namespace in own {
             let there = Target { kind: target.kind, namespace: Some(namespace), name: None, part: Part::Whole };
-            listed.objects.extend(read::collect(state, &there, options).await?.objects);
+            let mut pages = read::pages(state, &there, options).await?;
+            while let Some(objects) = pages.next(state).await? {
+                answer.add(objects).await?;
+            }
         }
-        return read::answer_list(state, target, options, &request.headers, listed).await.map(Some);
+        return answer.finish(&position).map(Some);
     }
     let grants = grants::load_all(&state.objects, fluvial_raft::Consistency::Linearizable).await?;
     let own = if own.contains(&String::new()) { grants.namespaces.keys().cloned().collect() } else { own };
@@ -76,9 +80,12 @@ pub(super) async fn answer(
         let Some(view) = found.and_then(|object| team_view(info, &object, &grants, &own)) else { return Ok(None) };
         return read::answer(state, target, &request.headers, options, StatusCode::OK, &view).map(Some);
     }
-    let all = read::collect(state, target, options).await?.objects;
-    listed.objects = all.iter().filter_map(|object| team_view(info, object, &grants, &own)).collect();
-    read::answer_list(state, target, options, &request.headers, listed).await.map(Some)
+    let mut answer = ListAnswer::new(state, target, options, &request.headers)?;
+    let mut pages = read::pages(state, target, options).await?;
+    while let Some(objects) = pages.next(state).await? {
+        answer.add(objects.iter().filter_map(|object| team_view(info, object, &grants, &own)).collect()).await?;
+    }
+    answer.finish(&position).map(Some)
 }
 
 /// The fields of a cluster, Storage, repository or AccessGrant that the teams of `namespaces` may see. `None` if none

@@ -2,35 +2,36 @@
 //!
 //! Invariants: events arrive in revision order without gaps. A watcher that falls behind compaction gets an `ERROR`
 //! event with code 410, and a watcher that loses permission gets an `ERROR` event with code 403; the stream then ends.
-//! The stream has no task and runs only when polled, so a slow reader slows only itself.
+//! Rights are checked before each event. The stream runs only when it is read, so a slow reader slows only itself; a
+//! watch that has events to send and is not read ends ([`super::sending`]).
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
+use fluvial_base::memory::Reservation;
 use fluvial_base::store::{Event, Revision};
 use fluvial_hub_core::access::Bearer;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
-use fluvial_raft::{Consistency, Watch};
-use futures::Stream;
+use fluvial_raft::{Consistency, ListRequest, Watch};
+use futures::stream::{BoxStream, StreamExt as _};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Extensions, HeaderValue};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::checks::{allowed, caller};
 use super::negotiate::{Shape, shape};
 use super::options::{Options, VersionMatch};
+use super::pages::Pages;
 use super::read::shown;
 use super::selection::Selection;
+use super::sending::until_stalled;
 use super::state::ApiState;
 use super::table::{self, Include};
 use super::watches::WatchSlot;
@@ -50,16 +51,20 @@ struct WatchState {
     shape: Shape,
     include: Include,
     bookmarks: bool,
+    /// The objects that exist already, until they have all been queued.
+    initial: Option<Pages>,
+    marks_initial_end: bool,
     watch: Watch,
     /// The last revision that a bookmark may name.
     seen: Revision,
     next_bookmark: Instant,
     deadline: Instant,
-    expires_at: Option<Timestamp>,
     /// Triggers reauthorization, so that a watcher who lost permission gets no more events.
     rights_changed: tokio::sync::watch::Receiver<u64>,
     extensions: Extensions,
     waiting: VecDeque<Bytes>,
+    /// The memory of the waiting events, and of the one that is being sent.
+    memory: Reservation,
     over: bool,
     /// Counts against the watch limits until dropped.
     _slot: Option<WatchSlot>,
@@ -84,10 +89,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         return Err(ApiError::BadRequest(message.into()));
     }
     let prefix = selection.prefix(target);
-    let mut waiting = VecDeque::new();
-    let show = |kind: &str, object: &Value| {
-        line(state, target, shape, Include::parse(options.text("includeObject")), kind, object)
-    };
+    let (mut initial, mut first_page) = (None, Vec::new());
     let from = match version {
         Some(version) if !initial_events => version,
         None if !initial_events && options.text("sendInitialEvents").is_some() => {
@@ -97,18 +99,13 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         }
         _ => {
             // List the current objects, then watch for changes.
-            let (items, revision) = stored::list_all(&state.objects.store, &prefix, Consistency::Linearizable).await?;
+            let first =
+                ListRequest { prefix: prefix.clone(), consistency: Consistency::Linearizable, ..Default::default() };
+            let pages = initial.insert(Pages::new(state, target, selection.clone(), first, None));
+            first_page = pages.next(state).await?.unwrap_or_default();
+            let revision = pages.position.revision;
             if version.is_some_and(|version| version > revision) {
                 return Err(ApiError::FutureVersion { asked: version.map_or(0, |v| v.0), newest: revision.0 });
-            }
-            for kv in &items {
-                let object = stored::decode(&state.objects, target.kind, kv, kv.mod_revision)?;
-                if selection.matches(&object) {
-                    waiting.push_back(show("ADDED", &object));
-                }
-            }
-            if initial_events {
-                waiting.push_back(show("BOOKMARK", &bookmark(target, revision, true)));
             }
             revision
         }
@@ -117,91 +114,83 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         Ok(watch) => watch,
         // Clients expect compaction as an event, even at the start of a watch.
         Err(error @ fluvial_raft::StoreError::Compacted { .. }) => {
-            return Ok(stream_response(futures::stream::iter([Ok(error_line(&error.into()))])));
+            return Ok(stream_response(futures::stream::iter([error_line(&error.into())]).boxed()));
         }
         Err(error) => return Err(error.into()),
     };
-    // Permissions may have changed since the request was authorized.
-    let mut rights_changed = caller(&parts.extensions).1.changed();
-    rights_changed.mark_changed();
     let now = Instant::now();
-    let stage = WatchState {
+    let mut stage = WatchState {
         state: state.clone(),
         target: target.clone(),
         selection,
         shape,
         include: Include::parse(options.text("includeObject")),
         bookmarks,
+        initial,
+        marks_initial_end: initial_events,
         watch,
         seen: from,
         next_bookmark: now + BOOKMARK_INTERVAL,
-        // The watch ends when its token expires.
-        expires_at: parts.extensions.get::<Bearer>().map(|bearer| bearer.until),
         deadline: now + options.timeout()?.map_or(MAX_DURATION, |timeout| timeout.min(MAX_DURATION)),
-        rights_changed,
+        rights_changed: caller(&parts.extensions).1.changed(),
         extensions: parts.extensions.clone(),
-        waiting,
+        waiting: VecDeque::new(),
+        memory: state.memory.empty("unread events of watches"),
         over: false,
         _slot: slot,
     };
-    Ok(stream_response(futures::stream::unfold(stage, next)))
+    first_page.iter().try_for_each(|object| stage.push("ADDED", object))?;
+    Ok(stream_response(futures::stream::unfold(stage, next).boxed()))
 }
 
-fn stream_response<S>(stream: S) -> Response
-where
-    S: Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
-{
-    let mut response = Response::new(Body::from_stream(stream));
+fn stream_response(lines: BoxStream<'static, Bytes>) -> Response {
+    let mut response = Response::new(until_stalled(lines));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-async fn next(mut stage: WatchState) -> Option<(Result<Bytes, Infallible>, WatchState)> {
-    loop {
-        if let Some(line) = stage.waiting.pop_front() {
-            return Some((Ok(line), stage));
-        }
-        if stage.over {
-            return None;
-        }
-        tokio::select! {
-            biased;
-            Ok(()) = stage.rights_changed.changed() => {
-                if let Err(error) = stage.reauthorize() {
-                    stage.waiting.clear();
-                    stage.waiting.push_back(error_line(&error));
-                    stage.over = true;
-                }
-            }
-            () = tokio::time::sleep_until(stage.deadline) => {
-                stage.push_bookmark();
-                stage.over = true;
-            }
-            events = stage.watch.next() => match events {
-                Ok(events) => {
-                    if let Err(error) = stage.push_events(&events) {
-                        stage.waiting.push_back(error_line(&error));
-                        stage.over = true;
-                    }
-                }
-                Err(error) => {
-                    stage.waiting.push_back(error_line(&error.into()));
-                    stage.over = true;
-                }
-            },
-            () = tokio::time::sleep_until(stage.next_bookmark) => {
-                if stage.expires_at.is_some_and(|until| until <= stage.state.clock.now()) {
-                    stage.over = true;
-                    continue;
-                }
-                stage.push_bookmark();
-                stage.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
-            }
+async fn next(mut stage: WatchState) -> Option<(Bytes, WatchState)> {
+    match stage.next_line().await {
+        Ok(line) => line.map(|line| (line, stage)),
+        Err(error) => {
+            stage.waiting.clear();
+            stage.over = true;
+            Some((error_line(&error), stage))
         }
     }
 }
 
 impl WatchState {
+    async fn next_line(&mut self) -> Result<Option<Bytes>, ApiError> {
+        loop {
+            if self.over && self.waiting.is_empty() {
+                return Ok(None);
+            }
+            self.reauthorize()?;
+            if let Some(line) = self.waiting.pop_front() {
+                return Ok(Some(line));
+            }
+            self.memory.shrink_to(0);
+            if self.initial.is_some() {
+                self.push_initial().await?;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = self.rights_changed.changed() => {}
+                () = tokio::time::sleep_until(self.deadline) => {
+                    self.push_bookmark()?;
+                    self.over = true;
+                }
+                events = self.watch.next() => self.push_events(&events?)?,
+                () = tokio::time::sleep_until(self.next_bookmark) => {
+                    self.push_bookmark()?;
+                    self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+                }
+            }
+        }
+    }
+
     /// Checks that the caller is still authenticated and authorized.
     fn reauthorize(&self) -> Result<(), ApiError> {
         if let Some(bearer) = self.extensions.get::<Bearer>() {
@@ -211,12 +200,32 @@ impl WatchState {
         allowed(&self.extensions, Verb::Watch, self.target.on(), Some(subject))
     }
 
-    fn push_bookmark(&mut self) {
-        if self.bookmarks {
-            self.seen = self.seen.max(self.watch.revision());
-            let object = bookmark(&self.target, self.seen, false);
-            self.waiting.push_back(line(&self.state, &self.target, self.shape, self.include, "BOOKMARK", &object));
+    fn push(&mut self, kind: &str, object: &Value) -> Result<(), ApiError> {
+        let line = line(&self.state, &self.target, self.shape, self.include, kind, object);
+        self.memory.grow(line.len())?;
+        self.waiting.push_back(line);
+        Ok(())
+    }
+
+    /// Queues the next page of the objects that existed when the watch began.
+    async fn push_initial(&mut self) -> Result<(), ApiError> {
+        let Some(pages) = &mut self.initial else { return Ok(()) };
+        if let Some(objects) = pages.next(&self.state).await? {
+            return objects.iter().try_for_each(|object| self.push("ADDED", object));
         }
+        self.initial = None;
+        if self.marks_initial_end {
+            self.push("BOOKMARK", &bookmark(&self.target, self.seen, true))?;
+        }
+        Ok(())
+    }
+
+    fn push_bookmark(&mut self) -> Result<(), ApiError> {
+        if !self.bookmarks {
+            return Ok(());
+        }
+        self.seen = self.seen.max(self.watch.revision());
+        self.push("BOOKMARK", &bookmark(&self.target, self.seen, false))
     }
 
     fn push_events(&mut self, events: &[std::sync::Arc<Event>]) -> Result<(), ApiError> {
@@ -235,7 +244,7 @@ impl WatchState {
                 _ => None,
             };
             if let Some((kind, object)) = shown {
-                self.waiting.push_back(line(&self.state, &self.target, self.shape, self.include, kind, &object));
+                self.push(kind, &object)?;
             }
         }
         Ok(())
@@ -272,5 +281,6 @@ fn error_line(error: &ApiError) -> Bytes {
 fn json_line(value: &Value) -> Bytes {
     let mut text = value.to_string();
     text.push('\n');
+    text.shrink_to_fit();
     Bytes::from(text)
 }

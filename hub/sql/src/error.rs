@@ -104,3 +104,9 @@ impl From<std::io::Error> for SqlError {
         Self::fatal(state::CONNECTION_FAILURE, error.to_string())
     }
 }
+
+impl From<fluvial_base::memory::OverBudget> for SqlError {
+    fn from(refusal: fluvial_base::memory::OverBudget) -> Self {
+        Self::new(state::INSUFFICIENT_RESOURCES, refusal.to_string())
+    }
+}

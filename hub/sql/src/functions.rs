@@ -10,6 +10,7 @@ pub(crate) mod collations;
 mod format;
 mod json;
 mod numbers;
+mod quadratic;
 mod sqlite;
 mod text;
 mod times;
@@ -53,5 +54,6 @@ pub fn register(
     }
     aggregates::register(connection)?;
     collations::register(connection)?;
+    quadratic::register(connection, is_late)?;
     sqlite::register(connection)
 }

@@ -6,12 +6,46 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use fluvial_base::memory::{Account, OverBudget, Reservation};
 use rusqlite::Statement;
 use rusqlite::types::{Value, ValueRef};
 
 use crate::dialect::Translation;
 use crate::error::{Result, SqlError};
 use crate::types::Type;
+
+/// The purpose under which results are reserved.
+pub const RESULTS: &str = "query results";
+/// A value may have this many bytes however little memory its statement gets.
+const LEAST_VALUE_BYTES: usize = 8 * 1024;
+
+/// The memory for the values that a running statement holds.
+///
+/// SQLite keeps one value for each call, concatenation and column, and limits only the size of each. A statement with
+/// many of them therefore gets a lower limit if its user's share cannot hold them all at their largest.
+#[derive(Debug)]
+pub struct ValueMemory {
+    /// The most bytes that one value may have.
+    pub limit: i32,
+    _reservation: Reservation,
+}
+
+impl ValueMemory {
+    /// Reserves the memory for the values of `sql`, of which none may have more than `most` bytes.
+    ///
+    /// # Errors
+    /// If the share has no room even for small values.
+    pub fn reserve(sql: &str, most: i32, memory: &Account) -> Result<Self, OverBudget> {
+        const MOST_COLUMNS: usize = 256;
+        let columns = sql.matches(',').count().min(MOST_COLUMNS) + 1;
+        let values = columns + sql.matches('(').count() + sql.matches("||").count();
+        // The other half is left for the result, and for the user's other requests.
+        let affordable = (memory.available() / 2 / values).max(LEAST_VALUE_BYTES);
+        let limit = i32::try_from(affordable).map_or(most, |affordable| affordable.min(most));
+        let reservation = memory.reserve(values * limit.unsigned_abs() as usize, "values of running statements")?;
+        Ok(Self { limit, _reservation: reservation })
+    }
+}
 
 /// The limits of one statement.
 #[derive(Debug, Clone, Copy)]
@@ -29,6 +63,17 @@ pub struct Query {
     /// The values of the parameters. `None` asks only for the result's columns.
     pub(crate) parameters: Option<Vec<Value>>,
     pub(crate) limits: Limits,
+    pub memory: Account,
+}
+
+/// Says whether the user may still see all the rows that the user could see when a query ran.
+#[derive(Clone)]
+pub struct StillVisible(pub Arc<dyn Fn() -> bool + Send + Sync>);
+
+impl std::fmt::Debug for StillVisible {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("StillVisible")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,7 +82,9 @@ pub struct ResultSet {
     pub(crate) columns: Vec<(String, Option<Type>)>,
     pub(crate) rows: Vec<Vec<Value>>,
     /// The memory that the rows take.
-    pub(crate) bytes: usize,
+    pub(crate) memory: Option<Reservation>,
+    /// Absent if every user may see the rows.
+    pub still_visible: Option<StillVisible>,
 }
 
 impl Query {
@@ -57,6 +104,7 @@ impl Query {
             statement.raw_bind_parameter(number, value)?;
         }
         let Limits { rows: max_rows, bytes: max_bytes, .. } = self.limits;
+        let (mut bytes, mut memory) = (0, self.memory.empty(RESULTS));
         let mut rows = statement.raw_query();
         while let Some(row) = rows.next()? {
             if result.rows.len() == max_rows {
@@ -72,15 +120,18 @@ impl Query {
                     ValueRef::Blob(bytes) => (bytes.to_vec().into(), bytes.len()),
                 };
                 values.push(value);
-                result.bytes += size_of::<Value>() + length;
-                if result.bytes > max_bytes {
+                bytes += size_of::<Value>() + length;
+                if bytes > max_bytes {
                     return Ok(Err(SqlError::limit(format!(
                         "the answer has more than {max_bytes} bytes; select less"
                     ))));
                 }
             }
+            if let Err(refusal) = memory.resize(bytes) {
+                return Ok(Err(refusal.into()));
+            }
             result.rows.push(values);
         }
-        Ok(Ok(result))
+        Ok(Ok(ResultSet { memory: Some(memory), ..result }))
     }
 }

@@ -18,8 +18,9 @@ use super::access::{Denial, Family, decide, is_grpc, precedes_deny_list, takes_t
 use super::services::Services;
 use super::{expired, tokens};
 use crate::access::{Bearer, Caller};
-use crate::api::Starting;
 use crate::api::impersonation::acts_as;
+use crate::api::sending::within_budget;
+use crate::api::{QUERY_PATH, Starting};
 use crate::audit::call::Call;
 use crate::audit::{AuditBuffer, Origin};
 use crate::clock::SharedClock;
@@ -72,7 +73,12 @@ impl listen::RequestHandler for RequestHandler {
                 Ok((router, request)) => {
                     let hubs = handler.hubs_asked_for(&request);
                     let warning = request.extensions().get::<Bearer>().and_then(|bearer| bearer.warning);
+                    let user = request.extensions().get::<Caller>().and_then(Caller::user_info);
+                    let memory = user.map(|who| handler.services.memory.account(who.user));
                     let Ok(mut response) = router.oneshot(request.map(Body::new)).await;
+                    if let Some(memory) = memory {
+                        response = within_budget(response, &memory, method.is_safe() || uri.path() == QUERY_PATH);
+                    }
                     if let Some(Ok(warning)) = warning.map(|text| format!("299 - \"{text}\"").parse()) {
                         response.headers_mut().append(header::WARNING, warning);
                     }

@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_sql::error::{Result, SqlError, state};
 use fluvial_hub_sql::postgres::{Authenticator, Server, User};
-use fluvial_hub_sql::query::{self, Query, ResultSet};
+use fluvial_hub_sql::query::{self, Query, ResultSet, StillVisible};
 use fluvial_model::catalog::TABLES;
 use fluvial_model::causes::chain;
+use fluvial_model::memory::Account;
 use fluvial_raft::Consistency;
 use http::StatusCode;
 use secrecy::SecretString;
@@ -38,7 +39,7 @@ struct TokenUser {
 }
 
 pub(crate) fn server(api: ApiState, rights: AuthorizationCache, audit: AuditBuffer) -> Server {
-    let Limits { time, rows, bytes, .. } = Limits::default();
+    let Limits { time, rows, bytes, .. } = api.catalog.limits();
     let backend = Backend { api, rights, providers: Arc::default(), audit };
     Server::new(Box::new(backend), TABLES, query::Limits { time, rows, bytes })
 }
@@ -74,6 +75,10 @@ impl User for TokenUser {
         self.caller.user_info().map_or("", |who| who.user)
     }
 
+    fn memory(&self) -> Account {
+        self.backend.api.memory.budget().account(self.name())
+    }
+
     fn authorize(&self) -> Result<()> {
         let Backend { api, rights, .. } = &self.backend;
         self.bearer.check(rights, api.clock.now()).map_err(|error| {
@@ -93,10 +98,13 @@ impl User for TokenUser {
         fresh.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
         let (translation, cancelled, filter) =
             (query.translation.clone(), query.cancelled.clone(), RowFilter::of(rights, &self.caller));
-        let catalog = api.catalog.for_user(self.name());
+        let catalog = api.catalog.for_user(self.memory());
         let read =
             catalog.read_translated(translation, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
-        read.await.map_err(sql_error)?
+        let mut result = read.await.map_err(sql_error)??;
+        let (rights, caller) = (rights.clone(), self.caller.clone());
+        result.still_visible = Some(StillVisible(Arc::new(move || RowFilter::of(&rights, &caller).covers(&filter))));
+        Ok(result)
     }
 }
 
@@ -105,7 +113,7 @@ fn sql_error(error: QueryError) -> SqlError {
         QueryError::Sql { message } => return SqlError::of_sqlite(message),
         QueryError::Refused { .. } => state::INSUFFICIENT_PRIVILEGE,
         QueryError::Limit { .. } => state::PROGRAM_LIMIT_EXCEEDED,
-        QueryError::Busy { .. } => state::INSUFFICIENT_RESOURCES,
+        QueryError::Busy { .. } | QueryError::Memory(_) => state::INSUFFICIENT_RESOURCES,
         QueryError::Open { .. } => state::CANNOT_CONNECT_NOW,
         QueryError::Manifest { .. } => state::IO_ERROR,
         QueryError::Encode { .. } | QueryError::Ended => state::INTERNAL_ERROR,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use fluvial_hub_fleet::splices::Splices;
+use fluvial_model::memory::MemoryBudget;
 
 use crate::metrics::RequestMetrics;
 use crate::peers::Peers;
@@ -17,4 +18,6 @@ pub struct Services {
     /// Provides the addresses of the hubs that clients may fail over to.
     pub peers: Arc<Peers>,
     pub splices: Arc<Splices>,
+    /// Users' unread responses count against it.
+    pub memory: MemoryBudget,
 }

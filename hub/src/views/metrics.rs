@@ -71,6 +71,10 @@ async fn own(state: &ViewsState, scrape: &mut Scrape) {
         scrape.sample(&families::DISK_ROOM, &[], room.bytes);
         scrape.sample(&families::DISK_PRESSURE, &[], u8::from(room.is_low()) + u8::from(room.refuses_writes()));
     }
+    let memory = &state.metrics.memory;
+    scrape.sample(&families::MEMORY_BUDGET, &[], memory.total());
+    scrape.sample(&families::MEMORY_RESERVED, &[], memory.used());
+    scrape.sample(&families::MEMORY_REFUSALS, &[], memory.refusals());
     let leadership = state.objects.store.confirmed_leadership().await;
     scrape.sample(&families::HAS_LEADER, &[], u8::from(leadership.leader.is_some()));
     scrape.sample(&families::IS_LEADER, &[], u8::from(leadership.is_self));

@@ -79,6 +79,7 @@ pub struct MetricSources {
     pub started: Timestamp,
     pub own: OwnState,
     pub requests: RequestMetrics,
+    pub memory: fluvial_model::memory::MemoryBudget,
     /// An engine separate from the API's, so that scrapes and users' queries do not wait for each other.
     pub catalog: QueryEngine,
 }

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ impl MemoryBudget {
 
     #[must_use]
     pub fn account(&self, user: &str) -> Account {
-        Account { budget: self.clone(), user: user.into() }
+        Account { budget: self.clone(), user: user.into(), held: Arc::default() }
     }
 
     /// The most that a user may hold while the other users hold `others`.
@@ -98,11 +99,13 @@ impl MemoryBudget {
     }
 }
 
-/// One user's access to the budget.
+/// One user's access to the budget, for one request.
 #[derive(Debug, Clone, Default)]
 pub struct Account {
     budget: MemoryBudget,
     user: Arc<str>,
+    /// What this account and its clones have reserved. A retry of the request would need all of it again.
+    held: Arc<AtomicUsize>,
 }
 
 impl Account {
@@ -128,6 +131,11 @@ impl Account {
         let usage = self.budget.usage();
         let own = usage.of(&self.user);
         self.budget.share(usage.bytes - own).saturating_sub(own)
+    }
+
+    #[must_use]
+    pub fn user(&self) -> &str {
+        &self.user
     }
 
     #[must_use]
@@ -158,7 +166,7 @@ impl Reservation {
         if more == 0 {
             return Ok(());
         }
-        let Account { budget, user } = &self.account;
+        let Account { budget, user, .. } = &self.account;
         let mut usage = budget.usage();
         let own = usage.of(user);
         let for_purpose = usage.users.get(user).and_then(|held| held.get(self.purpose)).copied().unwrap_or(0);
@@ -171,6 +179,7 @@ impl Reservation {
         *usage.users.entry(user.clone()).or_default().entry(self.purpose).or_default() += more;
         usage.bytes += more;
         self.bytes += more;
+        self.account.held.fetch_add(more, Ordering::Relaxed);
         Ok(())
     }
 
@@ -190,7 +199,8 @@ impl Reservation {
             return;
         }
         self.bytes = bytes;
-        let Account { budget, user } = &self.account;
+        self.account.held.fetch_sub(released, Ordering::Relaxed);
+        let Account { budget, user, .. } = &self.account;
         let mut usage = budget.usage();
         usage.bytes -= released;
         let Some(held) = usage.users.get_mut(user) else { return };
@@ -203,8 +213,8 @@ impl Reservation {
 
     /// The refusal names no other user, because teams must not learn of each other.
     fn refusal(&self, usage: &Usage, more: usize) -> OverBudget {
-        let Account { budget, user } = &self.account;
-        let needed = self.bytes.saturating_add(more);
+        let Account { budget, user, .. } = &self.account;
+        let needed = self.account.held.load(Ordering::Relaxed).saturating_add(more);
         let need = format!("this request needs at least {} of the hub's memory for {}", Size(needed), self.purpose);
         let total = Size(budget.total);
         if needed > budget.largest_share() {
@@ -266,13 +276,20 @@ mod tests {
         for user in (0..15).cycle().take(45) {
             let account = budget.account(&format!("user-{user}"));
             held.push(account.reserve(account.available(), "lists").unwrap());
-            assert!(account.reserve(1, "lists").unwrap_err().can_retry);
+            assert!(budget.account(account.user()).reserve(1, "lists").unwrap_err().can_retry);
         }
         assert!(budget.account("newcomer").reserve(2 << 20, "lists").is_ok());
         assert!(budget.account("user-0").reserve(64 << 10, "requests").is_ok());
         drop(held);
         assert_eq!((budget.used(), budget.refusals()), (0, 45));
         assert!(budget.usage().users.is_empty());
+    }
+
+    #[test]
+    fn a_request_whose_parts_cannot_fit_together_is_not_told_to_retry() {
+        let account = MemoryBudget::new(64 << 20).account("ann");
+        let _values = account.reserve(10 << 20, "values").unwrap();
+        assert!(!account.reserve(30 << 20, "results").unwrap_err().can_retry);
     }
 
     #[test]

@@ -118,6 +118,7 @@ pub(super) async fn run(options: Options) -> Result<()> {
         postgres_listen: options.catalog.postgres_listen,
         lineage_server: lineage_server.clone(),
         log,
+        requests: options.catalog.request_limits(),
         etcd: etcd.clone(),
         etcd_password: password(),
         ..HubConfig::new(&data_dir)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use fluvial_base::memory::OverBudget;
 use serde::Deserialize;
 use thiserror::Error;
 
@@ -26,8 +27,6 @@ pub struct Limits {
     pub value_bytes: i32,
     /// How many statements run at once.
     pub connections: usize,
-    /// How long a statement waits for a connection.
-    pub wait: Duration,
 }
 
 impl Default for Limits {
@@ -37,10 +36,16 @@ impl Default for Limits {
             rows: 100_000,
             bytes: 64 * 1024 * 1024,
             value_bytes: 1024 * 1024,
-            // Three results of 64 MiB, plus the buffers of the Arrow format, stay well under half a gigabyte.
-            connections: 3,
-            wait: Duration::from_secs(2),
+            // With four, two users with slow statements still leave one to the others.
+            connections: std::thread::available_parallelism().map_or(0, |cores| cores.get() + 2).clamp(4, 32),
         }
+    }
+}
+
+impl Limits {
+    /// How long a statement waits for a connection: longer than two statements that run to their time limit.
+    pub(super) fn wait(&self) -> Duration {
+        self.time * 2 + Duration::from_secs(1)
     }
 }
 
@@ -91,6 +96,8 @@ pub enum QueryError {
     Manifest { version: String, dataset: String, why: String },
     #[error("{running} statements are already running; waited {waited:?} for one to finish")]
     Busy { running: usize, waited: Duration },
+    #[error(transparent)]
+    Memory(#[from] OverBudget),
     #[error("opening the catalog {path:?} for reading")]
     Open {
         path: PathBuf,

@@ -200,22 +200,12 @@ impl RestrictedConnection {
     ///
     /// # Errors
     /// If the file cannot be opened, or SQLite does not take a setting.
-    pub fn open(
-        path: &Path,
-        limits: &Limits,
-        scope: &Scope,
-        index: Option<Arc<FileIndex>>,
-    ) -> Result<Self, QueryError> {
-        Self::prepare_connection(path, limits, scope, index)
+    pub fn open(path: &Path, scope: &Scope, index: Option<Arc<FileIndex>>) -> Result<Self, QueryError> {
+        Self::prepare_connection(path, scope, index)
             .map_err(|source| QueryError::Open { path: path.to_owned(), source })
     }
 
-    fn prepare_connection(
-        path: &Path,
-        limits: &Limits,
-        scope: &Scope,
-        index: Option<Arc<FileIndex>>,
-    ) -> rusqlite::Result<Self> {
+    fn prepare_connection(path: &Path, scope: &Scope, index: Option<Arc<FileIndex>>) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, DATABASE_VFS)?;
         connection.busy_timeout(BUSY)?;
@@ -241,7 +231,6 @@ impl RestrictedConnection {
         for (limit, value) in LIMITS {
             connection.set_limit(*limit, *value)?;
         }
-        connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, limits.value_bytes)?;
         // Load the schema before the authorizer is installed.
         connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0))?;
         let denied = Arc::new(Mutex::new(None));
@@ -257,8 +246,10 @@ impl RestrictedConnection {
         Ok(Self { connection, denied, deadline, files })
     }
 
-    /// Resets the connection for a query that must finish by `deadline`.
-    pub fn begin(&self, deadline: Deadline) {
+    /// Resets the connection for a query that must finish by `deadline`, and whose values may have `value_bytes`.
+    pub fn begin(&self, deadline: Deadline, value_bytes: i32) {
+        // This fails only for a negative limit.
+        let _ = self.connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, value_bytes);
         set(&self.denied, None);
         set(&self.deadline, deadline);
     }

@@ -76,6 +76,19 @@ impl RowFilter {
         Self::Some(Visible { objects, trees: reach(Verb::Get, &Rows::DATASET, "tree") })
     }
 
+    /// Whether this filter shows every row that `other` shows.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        let Self::Some(own) = self else { return true };
+        let everything = Visible::everything();
+        let other = if let Self::Some(visible) = other { visible } else { &everything };
+        let covers = |own: Option<&Reach>, other: &Reach| {
+            other.entries().all(|(namespace, name)| own.is_some_and(|own| own.contains(namespace, name)))
+        };
+        covers(Some(&own.trees), &other.trees)
+            && other.objects.iter().all(|(resource, reach)| covers(own.objects.get(resource), reach))
+    }
+
     /// Whether the caller sees a dataset and may list its files.
     #[must_use]
     pub fn shows_files(&self, namespace: &str, dataset: &str) -> bool {

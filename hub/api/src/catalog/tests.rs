@@ -1,6 +1,7 @@
 //! Query restrictions and limits, tested on a catalog with the store's layout.
 
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -251,17 +252,9 @@ async fn expensive_query_fails_naming_the_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_for_a_query_permit_times_out() {
     let dir = tempfile::tempdir().unwrap();
-    let limits = Limits { connections: 1, wait: Duration::from_millis(50), time: Duration::from_secs(2), ..small() };
-    let (engine, _) = engine_with(dir.path(), limits);
-    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
-    let (first, second) = tokio::join!(engine.query(endless, Format::Json, &RowFilter::All), async {
-        // Wait until the first query holds the only permit.
-        while engine.permits.available_permits() > 0 {
-            tokio::task::yield_now().await;
-        }
-        engine.query("SELECT 1", Format::Json, &RowFilter::All).await
-    });
-    assert!(matches!(first, Err(QueryError::Limit { .. })), "{first:?}");
+    let (engine, _) = engine_with(dir.path(), Limits { connections: 1, time: Duration::from_millis(10), ..small() });
+    let _running = engine.connections.take("another user").await;
+    let second = engine.query("SELECT 1", Format::Json, &RowFilter::All).await;
     assert!(matches!(second, Err(QueryError::Busy { running: 1, .. })), "{second:?}");
 }
 
@@ -296,12 +289,13 @@ async fn the_schema_lists_every_table() {
 }
 
 #[tokio::test]
-async fn a_users_third_statement_waits_and_leaves_a_connection_to_others() {
+async fn two_users_with_many_slow_statements_leave_a_connection_to_others() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = engine_with(dir.path(), small());
+    let (engine, _) = engine_with(dir.path(), Limits { connections: 4, ..small() });
+    let budget = fluvial_base::memory::MemoryBudget::default();
     let (mut releases, mut statements) = (Vec::new(), Vec::new());
-    for _ in 0..6 {
-        let ((release, held), own) = (std::sync::mpsc::channel::<()>(), engine.for_user("ann"));
+    for user in ["ann", "ann", "ann", "eve", "eve", "eve"] {
+        let ((release, held), own) = (std::sync::mpsc::channel::<()>(), engine.for_user(budget.account(user)));
         let mut statement = Box::pin(async move {
             own.read("SELECT 1", &RowFilter::All, Arc::default(), move |_| Ok(held.recv().is_err())).await
         });
@@ -309,8 +303,8 @@ async fn a_users_third_statement_waits_and_leaves_a_connection_to_others() {
         releases.push(release);
         statements.push(statement);
     }
-    assert_eq!(engine.permits.available_permits(), 1);
-    assert_eq!(text(&engine.for_user("bob"), "SELECT 1 AS n", Format::Csv).await, "n\n1\n");
+    assert_eq!(engine.connections.free(), 1);
+    assert_eq!(text(&engine.for_user(budget.account("bob")), "SELECT 1 AS n", Format::Csv).await, "n\n1\n");
     drop(releases);
     futures::future::try_join_all(statements).await.unwrap();
 }
@@ -349,4 +343,26 @@ async fn the_outage_of_a_storage_shows_before_any_dataset_is_written() {
 
     db.execute_batch("UPDATE fv_row_storages SET state = 'Ready'").unwrap();
     assert_eq!(rows(datasets).await, before);
+}
+
+#[tokio::test]
+async fn values_and_results_stay_within_their_users_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let (engine, _) = engine_with(dir.path(), Limits::default());
+    let budget = fluvial_base::memory::MemoryBudget::new(32 << 20);
+    let engine = engine.for_user(budget.account("ann"));
+    let ask = async |sql: &str| engine.query(sql, Format::Json, &RowFilter::All).await;
+    let large_values = |count: usize| {
+        let lengths: Vec<String> = (0..count).map(|n| format!("length(repeat('a', {}))", 900_000 + n)).collect();
+        format!("SELECT {}", lengths.join(" + "))
+    };
+    ask(&large_values(1)).await.unwrap();
+    assert!(matches!(ask(&large_values(40)).await, Err(QueryError::Limit { .. })));
+    let rows = |count: usize| {
+        let numbers = format!("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count})");
+        format!("{numbers} SELECT repeat('a', 10000) FROM n")
+    };
+    assert_eq!(ask(&rows(100)).await.unwrap().rows, 100);
+    assert!(matches!(ask(&rows(4000)).await, Err(QueryError::Memory(_))));
+    assert_eq!(budget.used(), 0);
 }

@@ -96,6 +96,7 @@ impl Hub {
             namespaces: Default::default(),
             deleted_runtimes: Default::default(),
             check_runtimes: fluvial_hub_planner::check_runtimes,
+            memory: Default::default(),
         };
         let rights = AuthorizationCache::default();
         let following = tokio::spawn(rights.clone().run(Arc::new(store.clone())));

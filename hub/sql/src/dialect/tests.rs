@@ -39,7 +39,13 @@ pub(super) fn catalog(rows: &str) -> Connection {
 
 fn run(database: &Connection, translation: Translation, context: &Context) -> Result<ResultSet> {
     let limits = Limits { time: Duration::from_secs(60), rows: 10_000, bytes: 1 << 24 };
-    let query = Query { translation, cancelled: Default::default(), parameters: Some(Vec::new()), limits };
+    let query = Query {
+        translation,
+        cancelled: Default::default(),
+        parameters: Some(Vec::new()),
+        limits,
+        memory: Default::default(),
+    };
     if query.translation.is_introspection {
         return system::run(&query, context, &[]);
     }

@@ -14,7 +14,7 @@ use crate::values;
 
 /// Bounds the memory of a compiled pattern, and with it the time of a match, which cannot be interrupted.
 pub(super) const MAX_REGEX_BYTES: usize = 1024 * 1024;
-const MAX_VALUE_BYTES: usize = 1024 * 1024;
+pub(super) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 
 /// A SQL function: its name, its number of arguments and its implementation, which is not called if an argument is
 /// NULL.

@@ -1,14 +1,14 @@
 //! The rows of a result that are still to be sent.
 
+use fluvial_base::memory::Reservation;
 use jiff::tz::TimeZone;
 use pgwire::messages::copy::{CopyData, CopyDone, CopyOutResponse};
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
 use rusqlite::types::Value;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::wire::Wire;
 use crate::error::{Result, SqlError, state};
-use crate::query::ResultSet;
+use crate::query::{ResultSet, StillVisible};
 use crate::types::Type;
 use crate::values;
 
@@ -45,18 +45,27 @@ impl Formats {
 pub(super) struct Cursor {
     pub fields: Fields,
     rows: std::vec::IntoIter<Vec<Value>>,
-    /// The result's share of the server's memory budget, which is released when the last row is sent.
-    memory: Option<OwnedSemaphorePermit>,
+    /// Released when the last row is sent.
+    memory: Option<Reservation>,
+    still_visible: Option<StillVisible>,
 }
 
 impl Cursor {
-    pub fn new(result: ResultSet, memory: Option<OwnedSemaphorePermit>) -> Self {
-        let ResultSet { columns, rows, .. } = result;
+    pub fn new(result: ResultSet) -> Self {
+        let ResultSet { columns, rows, memory, still_visible } = result;
         let fields = columns
             .into_iter()
             .enumerate()
             .map(|(index, (name, expected))| (name, values::column_type(expected, rows.iter().map(|row| &row[index]))));
-        Self { fields: fields.collect(), rows: rows.into_iter(), memory }
+        Self { fields: fields.collect(), rows: rows.into_iter(), memory, still_visible }
+    }
+
+    /// The rows were chosen by the user's rights when the query ran, so they are withheld once any of these has ended.
+    fn check_rights(&self) -> Result<()> {
+        if self.is_exhausted() || self.still_visible.as_ref().is_none_or(|is_visible| is_visible.0()) {
+            return Ok(());
+        }
+        Err(SqlError::new(state::INSUFFICIENT_PRIVILEGE, "you have lost rights since this query ran: run it again"))
     }
 
     pub fn is_exhausted(&self) -> bool {
@@ -66,6 +75,7 @@ impl Cursor {
     /// Sends at most `limit` rows, and returns their number.
     pub async fn send(&mut self, wire: &mut Wire, limit: usize, formats: &Formats, zone: &TimeZone) -> Result<usize> {
         formats.check(self.fields.len())?;
+        self.check_rights()?;
         let count = limit.min(self.rows.len());
         for row in self.rows.by_ref().take(count) {
             wire.put(DataRow::new(encode(&row, &self.fields, formats, zone)?[..].into(), row.len() as i16))?;
@@ -79,6 +89,7 @@ impl Cursor {
 
     /// Sends all rows in the binary format of `COPY`, and returns their number.
     pub async fn copy(&mut self, wire: &mut Wire, zone: &TimeZone) -> Result<usize> {
+        self.check_rights()?;
         let (count, width, formats) = (self.rows.len(), self.fields.len() as i16, Formats(vec![1]));
         wire.put(CopyOutResponse::new(1, width, vec![1; self.fields.len()]))?;
         // Clients expect the header in the message of the first row.

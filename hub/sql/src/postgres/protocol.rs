@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_base::memory::Reservation;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
@@ -48,6 +49,8 @@ struct Protocol<'a> {
     session: Session,
     status: TransactionStatus,
     statements: HashMap<String, Arc<Statement>>,
+    /// The memory of the prepared statements, as of the latest one.
+    prepared: Reservation,
     portals: HashMap<String, Portal>,
     /// The values of the settings that were last reported to the client.
     reported: Vec<(&'static str, String)>,
@@ -56,7 +59,9 @@ struct Protocol<'a> {
 /// Answers messages until the client leaves.
 pub(super) async fn run(wire: &mut Wire, session: Session) -> Result<()> {
     let (statements, portals, reported) = Default::default();
-    let mut protocol = Protocol { wire, session, status: TransactionStatus::Idle, statements, portals, reported };
+    let prepared = session.user.memory().empty("prepared statements");
+    let mut protocol =
+        Protocol { wire, session, status: TransactionStatus::Idle, statements, prepared, portals, reported };
     protocol.ready().await?;
     // After an error in the extended protocol, everything up to the next Sync is skipped.
     let mut is_skipping = false;
@@ -221,6 +226,7 @@ impl Protocol<'_> {
             let limit = format!("prepared statements take more than {MAX_PREPARED_BYTES} bytes; DEALLOCATE some");
             return Err(SqlError::limit(limit));
         }
+        self.prepared.resize(bytes)?;
         self.statements.insert(name, statement);
         self.wire.put(ParseComplete::new())
     }

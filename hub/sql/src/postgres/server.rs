@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+use fluvial_base::memory::Account;
 use fluvial_base::table::Table;
 use secrecy::SecretString;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::error::{Result, SqlError, state};
 use crate::query::{Limits, Query, ResultSet};
@@ -15,11 +16,6 @@ use crate::query::{Limits, Query, ResultSet};
 const MAX_SESSIONS: usize = 256;
 /// The session limit per user, so that one connection pool cannot lock everybody else out.
 const MAX_SESSIONS_PER_USER: usize = 64;
-/// Memory for results that clients have not fetched yet.
-const RESULT_BYTES: usize = 256 * 1024 * 1024;
-/// Results up to this size do not count against the shared memory budget, so that small queries work even when other
-/// sessions have used it up.
-const SMALL_RESULT_BYTES: usize = 64 * 1024;
 /// Queries of the system tables that run at once.
 const INTROSPECTIONS: usize = 2;
 /// Statements that are translated at once.
@@ -35,6 +31,9 @@ pub trait Authenticator: Send + Sync {
 #[async_trait]
 pub trait User: Send + Sync {
     fn name(&self) -> &str;
+
+    /// The user's share of the hub's memory budget.
+    fn memory(&self) -> Account;
 
     /// Checks that the token is still valid and that its user may still query.
     ///
@@ -60,7 +59,6 @@ pub struct Server {
     pub(super) limits: Limits,
     pub(super) introspections: Arc<Semaphore>,
     pub(super) translations: Arc<Semaphore>,
-    memory: Arc<Semaphore>,
     sessions: Mutex<HashMap<CancelKey, Entry>>,
 }
 
@@ -74,9 +72,9 @@ pub(super) struct Registration {
 impl Server {
     #[must_use]
     pub fn new(authenticator: Box<dyn Authenticator>, tables: &'static [Table], limits: Limits) -> Self {
-        let (introspections, memory) = (Semaphore::new(INTROSPECTIONS).into(), Semaphore::new(RESULT_BYTES).into());
+        let introspections = Semaphore::new(INTROSPECTIONS).into();
         let translations = Semaphore::new(TRANSLATIONS).into();
-        Self { authenticator, tables, limits, introspections, translations, memory, sessions: Mutex::default() }
+        Self { authenticator, tables, limits, introspections, translations, sessions: Mutex::default() }
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<CancelKey, Entry>> {
@@ -102,15 +100,6 @@ impl Server {
         if let Some(entry) = self.sessions().get(&key) {
             entry.cancel.notify_waiters();
         }
-    }
-
-    /// Reserves memory for a result, until the permit is dropped.
-    pub(super) fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
-        let counted = u32::try_from(bytes.saturating_sub(SMALL_RESULT_BYTES)).unwrap_or(u32::MAX);
-        self.memory.clone().try_acquire_many_owned(counted).map_err(|_| {
-            let message = format!("unfetched results leave no room for {bytes} more bytes: close cursors or try again");
-            SqlError::new(state::INSUFFICIENT_RESOURCES, message)
-        })
     }
 }
 

@@ -75,9 +75,7 @@ impl Session {
             let message = format!("there is no value for parameter ${}", select.parameters.len());
             return Err(SqlError::new(state::UNDEFINED_PARAMETER, message));
         }
-        let result = self.run(select, Some(parameters)).await?;
-        let memory = self.registration.server.reserve(result.bytes)?;
-        Ok(Cursor::new(result, Some(memory)))
+        Ok(Cursor::new(self.run(select, Some(parameters)).await?))
     }
 
     /// The columns of a query whose parameters are not known yet. A trial run finds the types that cannot be predicted.
@@ -93,7 +91,7 @@ impl Session {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Cursor::new(result, None).fields)
+        Ok(Cursor::new(result).fields)
     }
 
     pub fn show(&self, name: Option<&str>) -> Result<Cursor> {
@@ -105,12 +103,18 @@ impl Session {
             }
         };
         let columns = names.into_iter().map(|name| (name.to_owned(), None)).collect();
-        Ok(Cursor::new(ResultSet { columns, rows, bytes: 0 }, None))
+        Ok(Cursor::new(ResultSet { columns, rows, ..ResultSet::default() }))
     }
 
     async fn run(&self, select: &Translation, parameters: Option<Vec<Value>>) -> Result<ResultSet> {
         let (cancelled, limits) = (CancelOnDrop::default(), self.registration.server.limits);
-        let query = Query { translation: select.clone(), cancelled: cancelled.0.clone(), parameters, limits };
+        let query = Query {
+            translation: select.clone(),
+            cancelled: cancelled.0.clone(),
+            parameters,
+            limits,
+            memory: self.user.memory(),
+        };
         let work = if select.is_introspection { Box::pin(self.introspect(query)) } else { self.user.query(query) };
         let stopped = |cause| Err(SqlError::new(state::QUERY_CANCELED, format!("canceling statement due to {cause}")));
         tokio::select! {

@@ -43,6 +43,12 @@ families! {
         "The free space on the hub's disk, less its reserve. At 0, all teams' writes are refused."
     DISK_PRESSURE: Gauge "fluvial_hub_disk_pressure" []
         "0 if the hub's disk has ample room, 1 if the room is low, and 2 if some writes are refused."
+    MEMORY_BUDGET: Gauge "fluvial_hub_memory_budget_bytes" []
+        "The memory that users' requests may hold together."
+    MEMORY_RESERVED: Gauge "fluvial_hub_memory_reserved_bytes" []
+        "The memory that users' requests hold."
+    MEMORY_REFUSALS: Counter "fluvial_hub_memory_refusals_total" []
+        "The reservations that were refused because their user's share of the memory budget was full."
     TERM: Gauge "fluvial_hub_term" []
         "The leadership term; it grows with every election."
     REVISION: Gauge "fluvial_hub_revision" []
