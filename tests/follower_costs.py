@@ -4,8 +4,11 @@ One follower of a bucket stays idle. With `--changing`, ten follow sources in wh
 """
 
 import argparse
+import contextlib
 import os
 import re
+import shutil
+import sqlite3
 import subprocess
 import tempfile
 import time
@@ -50,8 +53,17 @@ def count(fleet: Fleet, minio: Minio) -> dict[str, int]:
         "versions": fleet.query("select coalesce(sum(version), 0) as n from datasets")[0]["n"],
     }
     for name, directory in [("hub", "hub"), ("agent", "a")]:
-        counts[f"{name} blocks"] = len(list((fleet.directory / directory).glob("blocks/??/*")))
+        counts[f"{name} blocks"] = count_blocks(fleet.directory / directory / "blocks")
     return counts
+
+
+def count_blocks(directory: Path) -> int:
+    """Counts in a copy of the database, because a running hub locks it."""
+    with tempfile.TemporaryDirectory() as copy:
+        for file in directory.glob("blocks.db*"):
+            shutil.copy(file, copy)
+        with contextlib.closing(sqlite3.connect(f"{copy}/blocks.db")) as database:
+            return int(database.execute("select count(*) from blocks").fetchone()[0])
 
 
 def main() -> None:

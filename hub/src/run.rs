@@ -293,7 +293,7 @@ impl Components {
         let membership: Arc<dyn Membership> = Arc::new(store.clone());
         let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership, public_addresses));
         let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
-        blocks.ask_peers(peers.clone());
+        blocks.join_fleet(peers.clone(), shared.space());
         let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
         let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
         let denied = Arc::new(DenyList::default());

@@ -34,6 +34,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         to: &[],
         why: "the runtime abstraction sits between the other crates and the operating system",
     },
+    AllowedDependencies {
+        from: "fluvial-blocks",
+        to: &["fluvial-base", "fluvial-runtime"],
+        why: "hubs and agents keep manifest blocks in the same way",
+    },
     AllowedDependencies { from: "fluvial-checksums", to: &[], why: "hubs and agents both check their own files" },
     AllowedDependencies {
         from: "fluvial-certs",
@@ -72,7 +77,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     },
     AllowedDependencies {
         from: "fluvial-transfer",
-        to: &["fluvial-checksums", "fluvial-base", "fluvial-proto", "fluvial-runtime"],
+        to: &["fluvial-blocks", "fluvial-checksums", "fluvial-base", "fluvial-proto", "fluvial-runtime"],
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
@@ -150,6 +155,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-hub-fleet",
         to: &[
+            "fluvial-blocks",
             "fluvial-checksums",
             "fluvial-diagnostics",
             "fluvial-hub-core",

@@ -3,20 +3,61 @@
 //! Agents push a version's blocks before reporting its root. The hub's `views` list and compare trees from the blocks,
 //! and [`maintenance`] replicates blocks between hubs and garbage-collects them.
 
-mod directory;
+mod local;
 pub mod maintenance;
 mod sweep;
 
+use std::collections::HashSet;
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+pub use fluvial_blocks::Batch;
+use fluvial_blocks::{Access, BlockDatabase};
+use fluvial_model::display::human_bytes;
 use fluvial_model::manifest::BlockHash;
+use fluvial_raft::{NoSpace, Space};
+use thiserror::Error;
+use tokio::runtime::Handle;
 
-use self::directory::Directory;
-pub(crate) use self::directory::below;
-pub use self::directory::{BlockError, MAX_BLOCK_BYTES};
+use self::local::Local;
+pub(crate) use self::local::below;
 use crate::peers::Peers;
+
+/// The largest accepted block: four times the size that `model::manifest` builds, so that manifests can move to larger
+/// blocks without a hub upgrade.
+pub const MAX_BLOCK_BYTES: usize = 1024 * 1024;
+/// Maximum block hashes per request.
+pub(crate) const MAX_NAMES: usize = 1000;
+/// How long the subtrees of one request are checked. The rest count as incomplete, so the agent asks about their parts.
+const CHECK_TIME: Duration = Duration::from_secs(10);
+
+/// Why a block could not be stored or read.
+#[derive(Debug, Error)]
+pub enum BlockError {
+    #[error("block {hash} is {size} bytes long; at most {MAX_BLOCK_BYTES} are allowed")]
+    TooLarge { hash: BlockHash, size: usize },
+    #[error("the content of block {hash} does not match its hash")]
+    Mismatch { hash: BlockHash },
+    #[error("a block's name must be 32 bytes, not {found}")]
+    Name { found: usize },
+    #[error("{found} blocks; at most {MAX_NAMES} at a time")]
+    TooMany { found: usize },
+    #[error("a new manifest is refused: {0}")]
+    NoSpace(NoSpace),
+    #[error(
+        "a new manifest is refused: the manifests of namespace {namespace} would take more than {}, which is half of \
+         the hub's disk. Delete datasets or tags, or ask an administrator to enlarge the disk",
+        human_bytes(*.limit)
+    )]
+    OverLimit { namespace: String, limit: u64 },
+    #[error("using the database of manifest blocks")]
+    Disk(#[from] io::Error),
+    #[error("the operation on manifest blocks was cancelled")]
+    Stopped,
+}
 
 /// Parses a block hash.
 ///
@@ -26,12 +67,33 @@ pub fn block_hash(bytes: &[u8]) -> Result<BlockHash, BlockError> {
     bytes.try_into().map(BlockHash::from_bytes).map_err(|_| BlockError::Name { found: bytes.len() })
 }
 
+/// Parses the hashes of one request.
+pub(crate) fn block_hashes(names: &[Bytes]) -> Result<Vec<BlockHash>, BlockError> {
+    if names.len() > MAX_NAMES {
+        return Err(BlockError::TooMany { found: names.len() });
+    }
+    names.iter().map(|name| block_hash(name)).collect()
+}
+
+/// Checks that `data` is a block with the hash `name`.
+pub(crate) fn verify(name: &[u8], data: &[u8]) -> Result<(), BlockError> {
+    let hash = block_hash(name)?;
+    if data.len() > MAX_BLOCK_BYTES {
+        return Err(BlockError::TooLarge { hash, size: data.len() });
+    }
+    if BlockHash::of(data) == hash { Ok(()) } else { Err(BlockError::Mismatch { hash }) }
+}
+
 /// A handle to the blocks of one hub. Clones refer to the same blocks.
 #[derive(Debug, Clone)]
 pub struct Blocks {
-    directory: Arc<Directory>,
-    /// Set at startup, once the peer client exists.
-    peers: Arc<OnceLock<Arc<Peers>>>,
+    local: Arc<Local>,
+    /// Set at startup, once the peer client and the store exist.
+    fleet: Arc<OnceLock<(Arc<Peers>, Space)>>,
+}
+
+fn total_bytes(blocks: &[Bytes]) -> u64 {
+    blocks.iter().map(|block| block.len() as u64).sum()
 }
 
 impl Blocks {
@@ -40,29 +102,43 @@ impl Blocks {
     /// # Errors
     /// If the directory cannot be created.
     pub fn open(directory: &Path) -> Result<Self, BlockError> {
-        Ok(Self { directory: Arc::new(Directory::open(directory)?), peers: Arc::default() })
+        let database = BlockDatabase::open(directory, Access::Exclusive)?;
+        Ok(Self { local: Arc::new(Local::new(database)), fleet: Arc::default() })
     }
 
-    /// Enables fetching missing blocks from other hubs.
-    pub fn ask_peers(&self, peers: Arc<Peers>) {
+    /// Enables fetching missing blocks from other hubs, and refusing blocks for which the hubs have no room.
+    pub fn join_fleet(&self, peers: Arc<Peers>, space: Space) {
         // Set once at the start; a second call would change nothing.
-        let _ = self.peers.set(peers);
+        let _ = self.fleet.set((peers, space));
     }
 
-    /// Stores a block durably. Returns whether it was new.
+    /// Stores blocks of a namespace's manifests durably, in one transaction. An empty namespace has no limit.
     ///
     /// # Errors
-    /// If the hash does not match, the block is too large, or the disk fails.
-    pub async fn put(&self, hash: BlockHash, data: Bytes) -> Result<bool, BlockError> {
-        self.blocking(hash, move |blocks| blocks.put(hash, &data, true)).await
+    /// If the hubs or the namespace have no room, or the disk fails.
+    pub async fn put(&self, blocks: Vec<Bytes>, namespace: String) -> Result<(), BlockError> {
+        if let Some((_, space)) = self.fleet.get() {
+            space.admit_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
+        }
+        let disk = fluvial_diagnostics::machine::disk(self.local.database.directory()).await;
+        let limit = disk.map(|disk| disk.size_bytes / 2).filter(|limit| *limit > 0 && !namespace.is_empty());
+        self.put_within(blocks, namespace, limit).await
     }
 
-    /// Stores a block without fsync while a hub is being created; the caller must sync the file system. Blocking.
-    ///
-    /// # Errors
-    /// As for [`Self::put`].
-    pub(crate) fn put_unsynced(&self, hash: BlockHash, data: &[u8]) -> Result<(), BlockError> {
-        self.directory.put(hash, data, false).map(|_| ())
+    async fn put_within(&self, blocks: Vec<Bytes>, namespace: String, limit: Option<u64>) -> Result<(), BlockError> {
+        let bytes = total_bytes(&blocks);
+        self.blocking(move |store| match limit {
+            Some(limit) if store.local.database.bytes_of(&namespace)? + bytes > limit => {
+                Err(BlockError::OverLimit { namespace, limit })
+            }
+            _ => Ok(store.local.put(&blocks, &namespace)?),
+        })
+        .await
+    }
+
+    /// Stores the blocks of a snapshot while a hub is being created. Blocking.
+    pub(crate) fn restore(&self, blocks: &[Bytes]) -> Result<(), BlockError> {
+        Ok(self.local.put(blocks, "")?)
     }
 
     /// Reads a block from the local disk.
@@ -70,7 +146,7 @@ impl Blocks {
     /// # Errors
     /// If the disk fails.
     pub async fn get_local(&self, hash: BlockHash) -> Result<Option<Bytes>, BlockError> {
-        self.blocking(hash, move |blocks| blocks.get(hash)).await
+        self.blocking(move |store| Ok(store.local.get(&hash)?)).await
     }
 
     /// Reads a block locally, or fetches it from another hub and stores it.
@@ -79,85 +155,162 @@ impl Blocks {
     /// If the disk fails.
     pub async fn get(&self, hash: BlockHash) -> Result<Option<Bytes>, BlockError> {
         Ok(match self.get_local(hash).await? {
-            None => self.fetch(hash).await,
+            None => self.fetch_some(&mut vec![hash], "").await.0.pop(),
             here => here,
         })
     }
 
-    async fn fetch(&self, hash: BlockHash) -> Option<Bytes> {
-        let data = self.peers.get()?.block(&hash).await?;
-        match self.put(hash, data.clone()).await {
-            Ok(_) => Some(data),
-            Err(error @ (BlockError::Mismatch { .. } | BlockError::TooLarge { .. })) => {
-                tracing::warn!(%error, "another hub sent an invalid block");
-                None
+    /// Those of the further blocks of a request that are local, as far as they fit into an answer with `first`.
+    pub(crate) async fn more(&self, first: &Bytes, names: &[Bytes]) -> Result<Vec<Bytes>, BlockError> {
+        let hashes = block_hashes(names)?;
+        let mut bytes = first.len();
+        self.blocking(move |store| {
+            let mut found = Vec::new();
+            for hash in &hashes {
+                let Some(block) = store.local.get(hash)? else { continue };
+                bytes += block.len();
+                if bytes > MAX_BLOCK_BYTES {
+                    break;
+                }
+                found.push(block);
             }
-            // The block is valid; failing to store it only costs the next reader a fetch.
-            Err(error) => {
-                tracing::warn!(%error, "cannot store a fetched block");
-                Some(data)
-            }
-        }
+            Ok(found)
+        })
+        .await
     }
 
-    /// Fetches the missing blocks of the subtree at `hash` from other hubs, and refreshes its blocks' mtimes so that a
-    /// sweep keeps them. Returns whether the subtree is complete.
+    /// Fetches blocks from other hubs, and stores them. Returns the blocks that were found, and whether they are stored.
+    /// It ends early when it has a few megabytes, and then leaves the rest in `wanted`.
+    async fn fetch_some(&self, wanted: &mut Vec<BlockHash>, namespace: &str) -> (Vec<Bytes>, bool) {
+        let Some((peers, space)) = self.fleet.get() else {
+            wanted.clear();
+            return (Vec::new(), true);
+        };
+        let (mut found, mut at_once) = (Vec::new(), MAX_NAMES);
+        while !wanted.is_empty() && total_bytes(&found) < 4 * MAX_BLOCK_BYTES as u64 {
+            let asked = &wanted[..at_once.min(wanted.len())];
+            let mut sent = peers.blocks(asked).await;
+            let mut settled = HashSet::from([asked[0]]);
+            sent.retain(|block| {
+                let hash = BlockHash::of(block);
+                settled.insert(hash);
+                asked.contains(&hash)
+            });
+            // A hub that lacks the first block sends none, so asking for many more would be wasted.
+            at_once = if sent.is_empty() { 1 } else { MAX_NAMES };
+            wanted.retain(|hash| !settled.contains(hash));
+            found.extend(sent);
+        }
+        if found.is_empty() {
+            return (found, true);
+        }
+        let (space, blocks, namespace) = (space.clone(), found.clone(), namespace.to_owned());
+        let stored = self.blocking(move |store| {
+            space.admit_local_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
+            Ok(store.local.put(&blocks, &namespace)?)
+        });
+        // The blocks are valid; failing to store them only costs the next reader a fetch.
+        let warn =
+            |error: &BlockError| tracing::warn!(error = error as &dyn std::error::Error, "cannot store fetched blocks");
+        (found, stored.await.inspect_err(warn).is_ok())
+    }
+
+    /// Fetches the blocks below `tops` that this hub lacks and other hubs have.
+    async fn fetch_missing(&self, tops: Vec<BlockHash>, namespace: &str) -> Result<(), BlockError> {
+        let mut seen: HashSet<BlockHash> = tops.iter().copied().collect();
+        let mut waiting = tops;
+        while !waiting.is_empty() {
+            let next = waiting.split_off(waiting.len().saturating_sub(MAX_NAMES));
+            let look = self.blocking(move |store| {
+                let (mut children, mut missing) = (Vec::new(), Vec::new());
+                for hash in next.into_iter().filter(|hash| !store.local.is_known_complete(hash)) {
+                    match store.local.get(&hash)? {
+                        Some(block) => children.extend(below(&block)),
+                        None => missing.push(hash),
+                    }
+                }
+                Ok((children, missing))
+            });
+            let (mut children, mut missing) = look.await?;
+            while !missing.is_empty() {
+                let (fetched, true) = self.fetch_some(&mut missing, namespace).await else { return Ok(()) };
+                children.extend(fetched.iter().flat_map(|block| below(block)));
+            }
+            waiting.extend(children.into_iter().filter(|child| seen.insert(*child)));
+        }
+        Ok(())
+    }
+
+    /// Fetches the missing blocks of the subtree at `hash` from other hubs, and touches it so that a sweep keeps it.
+    /// Returns whether the subtree is complete.
     ///
     /// # Errors
     /// If the disk fails.
-    pub async fn complete(&self, hash: BlockHash) -> Result<bool, BlockError> {
-        let get = self.getter();
-        self.blocking(hash, move |blocks| Ok(blocks.is_subtree_complete(hash, &get))).await
+    pub async fn complete(&self, hash: BlockHash, namespace: &str) -> Result<bool, BlockError> {
+        let check = move |store: &Self| {
+            store.local.touch(&[hash])?;
+            Ok(store.local.is_complete(hash, &|| false)?)
+        };
+        if self.blocking(check).await? {
+            return Ok(true);
+        }
+        self.fetch_missing(vec![hash], namespace).await?;
+        self.blocking(check).await
     }
 
-    /// Returns the blocks whose subtrees are not fully on this hub's disk. The other blocks' mtimes are refreshed, so
-    /// that a sweep keeps them.
+    /// Returns the blocks whose subtrees are not known to be fully on this hub's disk. All are touched, so that a sweep
+    /// keeps them.
     ///
     /// # Errors
     /// If the disk fails.
     pub async fn incomplete(&self, hashes: Vec<BlockHash>) -> Result<Vec<BlockHash>, BlockError> {
-        let Some(first) = hashes.first().copied() else { return Ok(Vec::new()) };
-        self.blocking(first, move |blocks| {
-            let get = |hash: &BlockHash| blocks.get(*hash).ok().flatten();
-            Ok(hashes.into_iter().filter(|hash| !blocks.is_subtree_complete(*hash, &get)).collect())
+        self.blocking(move |store| {
+            let started = Instant::now();
+            store.local.touch(&hashes)?;
+            let mut incomplete = Vec::new();
+            for hash in hashes {
+                if !store.local.is_complete(hash, &|| started.elapsed() > CHECK_TIME)? {
+                    incomplete.push(hash);
+                }
+            }
+            Ok(incomplete)
         })
         .await
+    }
+
+    /// Moves the files of an earlier release into the database. Returns their number.
+    async fn take_over(&self) -> Result<usize, BlockError> {
+        self.blocking(|store| Ok(store.local.database.take_over()?)).await
     }
 
     /// Fetches the missing blocks of the stored roots, and deletes the blocks that nothing needs. Returns the number
     /// deleted.
     async fn sweep(&self, roots: sweep::Roots) -> Result<usize, BlockError> {
-        let get = self.getter();
-        self.blocking(BlockHash::of(b""), move |directory| {
-            sweep::sweep(directory, roots, &get)
-                .map_err(|source| BlockError::List { path: directory.root.clone(), source })
-        })
-        .await
+        self.take_over().await?;
+        self.fetch_missing(roots.stored.clone(), "").await?;
+        self.blocking(move |store| Ok(sweep::sweep(&store.local, roots)?)).await
     }
 
     /// A synchronous getter for the model's readers. Call it on the blocking pool.
     pub fn getter(&self) -> impl Fn(&BlockHash) -> Option<Bytes> + use<> {
-        let (blocks, runtime) = (self.clone(), tokio::runtime::Handle::current());
-        move |hash| {
-            let found = match blocks.directory.get(*hash) {
-                // Only a miss waits for the network.
-                Ok(None) => Ok(runtime.block_on(blocks.fetch(*hash))),
-                here => here,
-            };
-            found.unwrap_or_else(|error| {
+        let (blocks, runtime) = (self.clone(), Handle::current());
+        move |hash| match blocks.local.get(hash) {
+            // Only a miss waits for the network.
+            Ok(None) => runtime.block_on(blocks.fetch_some(&mut vec![*hash], "")).0.pop(),
+            Ok(here) => here,
+            Err(error) => {
                 tracing::warn!(%error, "a block cannot be read");
                 None
-            })
+            }
         }
     }
 
     async fn blocking<T: Send + 'static>(
         &self,
-        hash: BlockHash,
-        work: impl FnOnce(&Directory) -> Result<T, BlockError> + Send + 'static,
+        work: impl FnOnce(&Self) -> Result<T, BlockError> + Send + 'static,
     ) -> Result<T, BlockError> {
-        let directory = self.directory.clone();
-        fluvial_runtime::blocking(move || work(&directory)).await.unwrap_or(Err(BlockError::Stopped { hash }))
+        let store = self.clone();
+        fluvial_runtime::blocking(move || work(&store)).await.unwrap_or(Err(BlockError::Stopped))
     }
 }
 
@@ -165,36 +318,42 @@ impl Blocks {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn block_is_stored_only_under_its_hash() {
-        let directory = tempfile::tempdir().unwrap();
-        let blocks = Blocks::open(directory.path()).unwrap();
-        let hash = BlockHash::of(b"block");
-        let wrong = blocks.put(hash, Bytes::from_static(b"other")).await;
-        assert!(matches!(wrong, Err(BlockError::Mismatch { .. })));
-        assert!(blocks.put(hash, Bytes::from_static(b"block")).await.unwrap());
-        assert!(!blocks.put(hash, Bytes::from_static(b"block")).await.unwrap());
-        assert_eq!(blocks.get(hash).await.unwrap(), Some(Bytes::from_static(b"block")));
-        assert_eq!(blocks.get(BlockHash::of(b"none")).await.unwrap(), None);
+    #[test]
+    fn a_block_is_accepted_only_under_its_hash_and_within_its_size() {
+        let name = BlockHash::of(b"block");
+        verify(name.as_bytes(), b"block").unwrap();
+        assert!(matches!(verify(name.as_bytes(), b"other"), Err(BlockError::Mismatch { .. })));
+        let large = vec![7; MAX_BLOCK_BYTES + 1];
+        assert!(matches!(verify(BlockHash::of(&large).as_bytes(), &large), Err(BlockError::TooLarge { .. })));
     }
 
     #[tokio::test]
-    async fn a_block_that_is_too_large_is_refused() {
+    async fn a_namespace_at_its_limit_leaves_room_for_the_others() {
         let directory = tempfile::tempdir().unwrap();
         let blocks = Blocks::open(directory.path()).unwrap();
-        let data = Bytes::from(vec![7; MAX_BLOCK_BYTES + 1]);
-        let refused = blocks.put(BlockHash::of(&data), data).await;
-        assert!(matches!(refused, Err(BlockError::TooLarge { .. })));
+        let put = |byte, namespace: &str| blocks.put_within(vec![vec![byte; 400].into()], namespace.into(), Some(1000));
+        put(1, "a").await.unwrap();
+        put(2, "a").await.unwrap();
+        assert!(matches!(put(3, "a").await, Err(BlockError::OverLimit { .. })));
+        put(3, "b").await.unwrap();
     }
 
     #[tokio::test]
     async fn a_damaged_block_is_missing_and_can_be_put_again() {
         let directory = tempfile::tempdir().unwrap();
+        let block = Bytes::from_static(b"a whole block");
+        let hash = BlockHash::of(&block);
+        Blocks::open(directory.path()).unwrap().restore(std::slice::from_ref(&block)).unwrap();
+        let file = directory.path().join(fluvial_blocks::FILE);
+        let mut bytes = std::fs::read(&file).unwrap();
+        let at = bytes.windows(block.len()).position(|window| window == block).unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(file, bytes).unwrap();
+
         let blocks = Blocks::open(directory.path()).unwrap();
-        let hash = BlockHash::of(b"block");
-        blocks.put(hash, Bytes::from_static(b"block")).await.unwrap();
-        std::fs::write(blocks.directory.path(&hash), b"bl0ck").unwrap();
         assert_eq!(blocks.get(hash).await.unwrap(), None);
-        assert!(blocks.put(hash, Bytes::from_static(b"block")).await.unwrap());
+        assert_eq!(blocks.incomplete(vec![hash]).await.unwrap(), [hash]);
+        blocks.put(vec![block.clone()], "team".into()).await.unwrap();
+        assert_eq!(blocks.get(hash).await.unwrap(), Some(block));
     }
 }

@@ -272,19 +272,24 @@ impl Peers {
         self.dialler.dial_hub(id, &hub.address, ALPN_SPLICE).await
     }
 
-    /// Fetches a block from the first other hub that has it. The caller must verify its hash.
-    pub async fn block(&self, hash: &BlockHash) -> Option<Bytes> {
+    /// Fetches the first of these blocks from the first other hub that has it, with as many of the others as that hub
+    /// sends. The caller must verify their hashes.
+    pub async fn blocks(&self, hashes: &[BlockHash]) -> Vec<Bytes> {
+        let mut names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes()));
+        let request = v1::BlockRequest { hash: names.next().unwrap_or_default(), more: names.collect() };
         for hub in self.others() {
             let Ok(mut client) = self.client(&hub) else { continue };
-            let request = v1::BlockRequest { hash: Bytes::copy_from_slice(hash.as_bytes()) };
-            match tokio::time::timeout(SHORT, client.get_block(request)).await {
-                Ok(Ok(block)) => return Some(block.into_inner().data),
+            match tokio::time::timeout(SHORT, client.get_block(request.clone())).await {
+                Ok(Ok(answer)) => {
+                    let v1::Block { data, more, .. } = answer.into_inner();
+                    return [vec![data], more].concat();
+                }
                 Ok(Err(status)) if status.code() == Code::NotFound => {}
                 Ok(Err(status)) => tracing::debug!(hub = hub.id, %status, "request for a block failed"),
                 Err(_) => tracing::debug!(hub = hub.id, "block request timed out"),
             }
         }
-        None
+        Vec::new()
     }
 
     /// Fetches a shared key from the first other hub that has it. The caller must verify that it matches `id`.
@@ -313,7 +318,7 @@ impl Peers {
         for (is_voter, answer) in futures::future::join_all(calls).await {
             match answer {
                 Ok(Ok(_)) => answers.same += 1,
-                Ok(Err(status)) if status.code() == tonic::Code::NotFound => answers.different += 1,
+                Ok(Err(status)) if status.code() == Code::NotFound => answers.different += 1,
                 _ => answers.silent += usize::from(is_voter),
             }
         }

@@ -41,7 +41,6 @@ use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
 use fluvial_raft::Consistency;
-use futures::future::try_join_all;
 pub use rates::Rates;
 pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
@@ -57,17 +56,13 @@ pub use self::context::SessionContext;
 use self::grpc_status::object_status;
 pub use self::second_agent::second_agent_refused_at;
 pub use self::store_epoch::{EPOCH_KEY, epoch, epoch_at};
-use crate::blocks::{BlockError, block_hash};
+use crate::blocks::{Batch, BlockError, Blocks, block_hash, block_hashes, verify};
 
 /// The number of messages buffered per agent; further changes are queued as ids. The buffer is small because an
 /// assignment can be a megabyte, and an agent that does not read keeps the buffer full.
 const OUTBOUND: usize = 4;
-/// Maximum block hashes per request.
-const MAX_NAMES: usize = 1000;
 /// The next block of a push must come within this time.
 const NEXT_BLOCK: Duration = Duration::from_secs(30);
-/// The maximum number of blocks of one push that are written concurrently: 4 MiB at most.
-const CONCURRENT_WRITES: usize = 16;
 
 #[allow(clippy::boxed_local, reason = "the value arrives boxed from a channel")]
 fn unboxed(outgoing: Outgoing) -> Result<v1::HubMessage, Status> {
@@ -147,21 +142,47 @@ fn api_status(error: &ApiError) -> Status {
     }
 }
 
-fn block_status(error: &BlockError) -> Status {
-    match error {
-        BlockError::TooLarge { .. } | BlockError::Mismatch { .. } | BlockError::Name { .. } => {
-            Status::invalid_argument(error.to_string())
-        }
-        BlockError::Write { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
-            const FULL: &str = "the hub's disk has no space or no inodes left for manifests; see `fluvial doctor`";
-            tracing::error!("{FULL}");
-            Status::resource_exhausted(FULL)
-        }
-        _ => {
-            tracing::error!(error = error as &dyn std::error::Error, "cannot store or read a block");
-            Status::internal(error.to_string())
+impl From<BlockError> for Status {
+    fn from(error: BlockError) -> Self {
+        match &error {
+            BlockError::TooLarge { .. }
+            | BlockError::Mismatch { .. }
+            | BlockError::Name { .. }
+            | BlockError::TooMany { .. } => Self::invalid_argument(error.to_string()),
+            BlockError::NoSpace(_) | BlockError::OverLimit { .. } => Self::resource_exhausted(error.to_string()),
+            BlockError::Disk(source) if source.kind() == std::io::ErrorKind::StorageFull => {
+                const FULL: &str = "the hub's disk has no space left for manifests; see `fluvial doctor`";
+                tracing::error!("{FULL}");
+                Self::resource_exhausted(FULL)
+            }
+            BlockError::Disk(_) | BlockError::Stopped => {
+                tracing::error!(error = &error as &dyn std::error::Error, "cannot store or read a block");
+                Self::internal(error.to_string())
+            }
         }
     }
+}
+
+/// Stores the blocks of a push in batches, and returns their number. Those before an error are stored too.
+async fn receive_blocks(mut stream: Streaming<v1::Block>, store: Blocks) -> Result<u64, Status> {
+    let (mut batch, mut namespace, mut count) = (Batch::default(), String::new(), 0);
+    let received = async {
+        let late = |_| Status::deadline_exceeded("the next block did not arrive in time");
+        while let Some(block) = tokio::time::timeout(NEXT_BLOCK, stream.message()).await.map_err(late)?? {
+            verify(&block.hash, &block.data)?;
+            namespace = block.namespace;
+            count += 1;
+            if let Some(full) = batch.push(block.data) {
+                store.put(full, namespace.clone()).await?;
+            }
+        }
+        Ok::<_, Status>(())
+    };
+    let received = received.await;
+    if !batch.blocks.is_empty() {
+        store.put(batch.blocks, namespace).await?;
+    }
+    received.map(|()| count)
 }
 
 #[tonic::async_trait]
@@ -199,42 +220,25 @@ impl AgentService for Sessions {
         request: Request<Streaming<v1::Block>>,
     ) -> Result<Response<v1::PutBlocksResponse>, Status> {
         caller(&request)?;
-        let mut blocks = request.into_inner();
-        let (mut stored, mut writes) = (0, Vec::new());
-        loop {
-            let next = tokio::time::timeout(NEXT_BLOCK, blocks.message()).await;
-            let next = next.map_err(|_| Status::deadline_exceeded("the next block did not arrive in time"))??;
-            if next.is_none() || writes.len() == CONCURRENT_WRITES {
-                try_join_all(std::mem::take(&mut writes)).await.map_err(|error: BlockError| block_status(&error))?;
-            }
-            let Some(block) = next else { return Ok(Response::new(v1::PutBlocksResponse { stored })) };
-            let hash = block_hash(&block.hash).map_err(|error| block_status(&error))?;
-            // Start the write at once in its own task, so that the blocks already received are kept if the push is cut
-            // off.
-            let store = self.context.blocks.clone();
-            let write = self.tasks.spawn(async move { store.put(hash, block.data).await });
-            writes.push(async move { write.await.unwrap_or(Err(BlockError::Stopped { hash })) });
-            stored += 1;
-        }
+        // In a task of its own, so that the blocks already received are kept if the push is cut off.
+        let received = self.tasks.spawn(receive_blocks(request.into_inner(), self.context.blocks.clone()));
+        let stored = received.await.map_err(|_| BlockError::Stopped)??;
+        Ok(Response::new(v1::PutBlocksResponse { stored }))
     }
 
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         caller(&request)?;
-        let hash = block_hash(&request.get_ref().hash).map_err(|error| block_status(&error))?;
-        let found = self.context.blocks.get(hash).await.map_err(|error| block_status(&error))?;
+        let v1::BlockRequest { hash: name, more } = request.into_inner();
+        let hash = block_hash(&name)?;
+        let found = self.context.blocks.get(hash).await?;
         let data = found.ok_or_else(|| Status::not_found(format!("no hub has block {hash}")))?;
-        Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
+        let more = self.context.blocks.more(&data, &more).await?;
+        Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }
 
     async fn missing_blocks(&self, request: Request<v1::BlockNames>) -> Result<Response<v1::BlockNames>, Status> {
         caller(&request)?;
-        let names = request.into_inner().hashes;
-        if names.len() > MAX_NAMES {
-            return Err(Status::invalid_argument(format!("{} blocks; at most {MAX_NAMES} at a time", names.len())));
-        }
-        let hashes: Result<Vec<_>, _> = names.iter().map(|name| block_hash(name)).collect();
-        let hashes = hashes.map_err(|error| block_status(&error))?;
-        let missing = self.context.blocks.incomplete(hashes).await.map_err(|error| block_status(&error))?;
+        let missing = self.context.blocks.incomplete(block_hashes(&request.get_ref().hashes)?).await?;
         let hashes = missing.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
         Ok(Response::new(v1::BlockNames { hashes }))
     }

@@ -64,7 +64,10 @@ pub(super) fn read_error(error: ReadError) -> ApiError {
         ReadError::Path(_) => ApiError::BadRequest(error.to_string()),
         // The block may arrive with the next push, or be on a hub that is offline.
         ReadError::Missing { block } => ApiError::Unavailable {
-            message: format!("block {block} of this version is not on any hub that can be reached"),
+            message: format!(
+                "block {block} of this version is not on any hub that can be reached; if no hub is down, the block is \
+                 damaged, and `fluvial dataset rescan` restores it for the current version"
+            ),
             retry_after_seconds: 5,
         },
         ReadError::Decode { .. } | ReadError::Misplaced { .. } => {

@@ -147,7 +147,8 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
         _ => None,
     };
-    let root = repository.stop.settle(manifest(&indexed, top.tree, digests, &job.paths, blocks, &backend))?;
+    let root = blocks.in_batches(|put| manifest(&indexed, top.tree, digests, &job.paths, put, &backend));
+    let root = repository.stop.settle(root)?;
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
     {
@@ -207,12 +208,12 @@ fn manifest(
     top: TreeId,
     mut digests: Option<SavedDigests>,
     paths: &[RelativePath],
-    blocks: &BlockStore,
+    put: &dyn Fn(Vec<u8>) -> Result<(), TransferError>,
     backend: &str,
 ) -> Result<Option<Root>, BackupError> {
     let digested = digests.is_some();
     let (selection, mut missing) = (Selection::new(paths), BTreeSet::from_iter(paths));
-    let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
+    let mut builder = TreeBuilder::new(|_, bytes| put(bytes));
     // Digests are stored in path order for all files, so walk the whole tree.
     let all = if digested { Selection::default() } else { selection.clone() };
     for step in Walk::new(indexed.clone(), top, all, backend)? {

@@ -152,9 +152,8 @@ async fn manifest_detects_changes_with_same_size_and_mtime() {
     // Get a manifest with digests by backing the home up to another repository.
     let elsewhere = Bench::new().await;
     let two = elsewhere.save(&bench.path("b")).await.unwrap();
-    for block in files_below(elsewhere.blocks.directory()) {
-        bench.blocks.put(&fs::read(block).unwrap()).unwrap();
-    }
+    let copy = |hash: &_| elsewhere.blocks.getter()(hash).inspect(|block| bench.blocks.put_all(&[block]).unwrap());
+    assert!(fluvial_base::manifest::walk(two.root, copy).all(|entry| entry.is_ok()));
     let mut job = bench.job(&bench.path("b"));
     job.source_root = Some(two.root);
     let saved = fluvial_backup::save(job.clone(), &bench.blocks, Default::default(), Default::default()).await.unwrap();

@@ -193,7 +193,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         };
         let table =
             if file.is_some() && targets.is_none() { Some(receive_open_files(&connection).await?) } else { None };
-        let nodes = Nodes::new(BlockStore::open(blocks).map_err(ProcessError::Blocks)?);
+        let nodes = Nodes::new(BlockStore::open_for_reading(&blocks).map_err(ProcessError::Blocks)?);
         let versions = Arc::new(Versions::default());
         for version in &numbered {
             versions.add(version.number, Arc::new(Tree::new(version.shown, nodes.clone())));
@@ -405,7 +405,8 @@ async fn connect(
         match UnixSeqpacket::connect(socket).await {
             Ok(connection) => {
                 let (mount, pid) = (mount.to_owned(), std::process::id());
-                let hello = FromMount::Hello { mount, pid, serving, versions: wire::newest(versions) };
+                let hello =
+                    FromMount::Hello { mount, pid, serving, versions: wire::newest(versions), reads_database: true };
                 wire::send(&connection, &hello, None::<&File>).await?;
                 return Ok(Arc::new(connection));
             }

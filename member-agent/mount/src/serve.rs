@@ -18,6 +18,7 @@ use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError};
+use fluvial_transfer::BlockStore;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::FutureExt as _;
 use futures::StreamExt as _;
@@ -116,6 +117,8 @@ pub struct SlotState {
     pub process: Option<u32>,
     /// Whether FUSE requests are being served.
     pub serving: bool,
+    /// Whether the process is of an earlier release, and reads manifest blocks from files.
+    pub reads_block_files: bool,
     /// How complete files are read.
     pub mode: Option<Mode>,
     /// A token that changes whenever data may have been written.
@@ -293,6 +296,7 @@ pub struct Hello {
     pub pid: u32,
     serving: bool,
     versions: Vec<NumberedVersion>,
+    reads_database: bool,
 }
 
 /// Reads a connection's initial hello.
@@ -301,8 +305,8 @@ pub struct Hello {
 /// If the first message is missing or not a hello.
 pub async fn hello(socket: &UnixSeqpacket) -> io::Result<Hello> {
     match wire::receive(socket).await? {
-        Some(Received { message: FromMount::Hello { mount, pid, serving, versions }, .. }) => {
-            Ok(Hello { mount, pid, serving, versions })
+        Some(Received { message: FromMount::Hello { mount, pid, serving, versions, reads_database }, .. }) => {
+            Ok(Hello { mount, pid, serving, versions, reads_database })
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -335,6 +339,8 @@ pub fn serve(
             handles: AtomicU64::new(1),
             permits: Semaphore::new(REQUESTS),
         });
+        let reads_block_files = !hello.reads_database && !connection.slot.is_writable();
+        connection.slot.state.send_modify(|state| state.reads_block_files = reads_block_files);
         let served = connection.clone().run(hello.pid, hello.serving, hello.versions).await;
         connection.slot.state.send_modify(|state| {
             if state.process == Some(hello.pid) {
@@ -357,51 +363,70 @@ impl Connection {
         let mut targets = slot.targets.subscribe();
         let first = wire::newest(&versions.borrow_and_update());
         let first_targets = targets.borrow_and_update().clone();
+        self.write_block_files(&first).await;
         self.welcome(serving, first, &first_targets).await?;
         let mut requests = JoinSet::new();
         let mut reported = false;
         loop {
             tokio::select! {
-                            Some(_) = requests.join_next() => {}
-                            changed = versions.changed() => {
-                                let current = versions.borrow_and_update().last().copied();
-                                if let (Ok(()), Some(version)) = (changed, current) {
-                                    self.send(&FromAgent::Version(version)).await?;
-                                }
-                            }
-                            Ok(()) = targets.changed() => {
-                                let now = targets.borrow_and_update().clone();
-                                self.send(&FromAgent::WriteTargets(now.len())).await?;
-                                self.send_write_targets(&now).await?;
-                            }
-                            () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
-                                reported = true;
-                                self.send(&FromAgent::Unmount).await?;
-                            }
-                            received = wire::receive::<FromMount>(&self.socket) => {
-                                let Some(Received { message, file }) = received? else { return Ok(()) };
-                                match message {
-                                    FromMount::Hello { .. } => return Err(io::ErrorKind::InvalidData.into()),
-                                    FromMount::OpenFiles => slot.takeover().table = file,
-                                    FromMount::Serving { init } => {
-                                        slot.takeover().device = file.map(|file| (file, init));
-                                        slot.state.send_modify(|state| state.serving = true);
-                                    }
-                                    FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
-                                    FromMount::Written => slot.state.send_modify(|state| state.written = change_token()),
-            FromMount::Held(hold) => slot.state.send_modify(|state| state.held = Some(hold)),
-                                    FromMount::Ended { problem } => {
-                                        slot.drop_device();
-                                        slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
-                                    }
-                                    FromMount::Close { handle } => drop(self.files().remove(&handle)),
-                                    request => {
-                                        let connection = self.clone();
-                                        requests.spawn(async move { connection.request(request).await });
-                                    }
-                                }
-                            }
+                Some(_) = requests.join_next() => {}
+                changed = versions.changed() => {
+                    let current = versions.borrow_and_update().last().copied();
+                    if let (Ok(()), Some(version)) = (changed, current) {
+                        self.write_block_files(&[version]).await;
+                        self.send(&FromAgent::Version(version)).await?;
+                    }
+                }
+                Ok(()) = targets.changed() => {
+                    let now = targets.borrow_and_update().clone();
+                    self.send(&FromAgent::WriteTargets(now.len())).await?;
+                    self.send_write_targets(&now).await?;
+                }
+                () = async { drop(unwanted.wait_for(|unwanted| *unwanted).await) }, if !reported => {
+                    reported = true;
+                    self.send(&FromAgent::Unmount).await?;
+                }
+                received = wire::receive::<FromMount>(&self.socket) => {
+                    let Some(Received { message, file }) = received? else { return Ok(()) };
+                    match message {
+                        FromMount::Hello { .. } => return Err(io::ErrorKind::InvalidData.into()),
+                        FromMount::OpenFiles => slot.takeover().table = file,
+                        FromMount::Serving { init } => {
+                            slot.takeover().device = file.map(|file| (file, init));
+                            slot.state.send_modify(|state| state.serving = true);
                         }
+                        FromMount::Mode(mode) => slot.state.send_modify(|state| state.mode = Some(mode)),
+                        FromMount::Written => slot.state.send_modify(|state| state.written = change_token()),
+                        FromMount::Held(hold) => slot.state.send_modify(|state| state.held = Some(hold)),
+                        FromMount::Ended { problem } => {
+                            slot.drop_device();
+                            slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
+                        }
+                        FromMount::Close { handle } => drop(self.files().remove(&handle)),
+                        request => {
+                            let connection = self.clone();
+                            requests.spawn(async move { connection.request(request).await });
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Gives a process of an earlier release the manifests of `versions` in the form that it reads.
+    async fn write_block_files(&self, versions: &[NumberedVersion]) {
+        if !self.slot.state.borrow().reads_block_files {
+            return;
+        }
+        let directory = self.slot.blocks.clone();
+        let roots: Vec<Root> = versions.iter().map(|version| version.shown.root).collect();
+        let write = move || BlockStore::open_for_reading(&directory)?.write_files(&roots);
+        if let Ok(Err(error)) = fluvial_runtime::spawn_blocking(write).await {
+            tracing::warn!(
+                mount = self.slot.id,
+                error = chain(&error),
+                "cannot write a manifest for an older mount process"
+            );
         }
     }
 

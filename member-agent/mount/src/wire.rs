@@ -58,6 +58,9 @@ pub enum FromMount {
         serving: bool,
         /// The newest versions that the process knows.
         versions: Vec<NumberedVersion>,
+        /// Whether the process reads manifest blocks from the database. Those of earlier releases need files.
+        #[serde(default)]
+        reads_database: bool,
     },
     /// Sent before `Serving` by a read-only mount. Attached: the open-file table, for a successor.
     OpenFiles,

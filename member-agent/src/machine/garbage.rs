@@ -13,8 +13,9 @@ use fluvial_transfer::{Journal, TransferError};
 use crate::machine::mounts::Mounts;
 use crate::state::stores::Stores;
 
-/// The pause before each collection. During the first pause, mount processes reconnect and report which versions they
-/// use.
+/// The time for mount processes to reconnect, and to report their release and the versions that they use.
+const RECONNECT: Duration = Duration::from_secs(20);
+/// The pause before each collection.
 const PAUSE: Duration = Duration::from_mins(10);
 /// Once incremental updates of manifests have written this many blocks, the superseded ones are collected without
 /// waiting for the daily collection.
@@ -27,7 +28,15 @@ const GRACE: Duration = Duration::from_hours(7 * 24);
 /// returns.
 pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
     let mut due = Instant::now();
+    tokio::time::sleep(RECONNECT).await;
     loop {
+        if !mounts.need_block_files() {
+            let blocks = stores.blocks.clone();
+            // The files stay readable until a later try succeeds.
+            if let Ok(Err(error)) = fluvial_runtime::spawn_blocking(move || blocks.take_over()).await {
+                tracing::warn!(error = chain(&error), "cannot move manifest blocks into the database");
+            }
+        }
         tokio::time::sleep(PAUSE).await;
         let is_due = due <= Instant::now();
         if is_due {

@@ -283,6 +283,11 @@ impl Mounts {
         self.entries().values().flat_map(|entry| entry.slot.recent_roots()).collect()
     }
 
+    /// Whether a mount process of an earlier release still reads manifest blocks from files.
+    pub(crate) fn need_block_files(&self) -> bool {
+        self.entries().values().any(|entry| entry.slot.state().borrow().reads_block_files)
+    }
+
     /// Creates a mount or switches its version, and returns a watch on its status.
     #[must_use]
     pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {

@@ -144,6 +144,7 @@ impl From<blocks::Error> for WorkError {
             blocks::Error::Hub { .. } | blocks::Error::OtherBytes { .. } => {
                 Self::new(Reason::Unreachable, &error, true)
             }
+            blocks::Error::NoRoom(_) => Self::new(Reason::NoSpace, &error, true),
             blocks::Error::Missing { .. } | blocks::Error::Decode { .. } | blocks::Error::Store(_) => {
                 Self::new(Reason::Internal, &error, false)
             }

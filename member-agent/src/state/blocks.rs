@@ -4,7 +4,7 @@
 //! Subtrees that the hub already has are skipped. The hub is asked each time, because it garbage-collects unreferenced
 //! blocks. Received blocks are verified against their hash.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,12 +18,16 @@ use fluvial_transfer::{BlockStore, TransferError};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-/// Blocks sent in one call: at most 64 × 256 KiB = 16 MiB.
-pub(crate) const BLOCKS_PER_CALL: usize = 64;
+/// A push ends its call at this many blocks, or once it has this many bytes.
+pub(crate) const BLOCKS_PER_CALL: usize = 4096;
+pub(crate) const BYTES_PER_CALL: usize = 16 << 20;
+/// How many calls of a pull run at once. The hub allows an agent 16.
+const CONCURRENT_CALLS: usize = 4;
 /// Block hashes per query: the hub's limit.
 const NAMES_PER_CALL: usize = 1000;
 /// How long one call may take. It allows for 16 MiB over a slow connection.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+const PULL: &str = "pull block";
 
 /// Why manifest blocks could not be transferred.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +38,8 @@ pub enum Error {
         #[source]
         source: Box<tonic::Status>,
     },
+    #[error("{0}")]
+    NoRoom(String),
     #[error("pull block {block}: the data from the hub does not match the hash")]
     OtherBytes { block: BlockHash },
     #[error("push version {root}: block {block} is missing locally")]
@@ -113,40 +119,54 @@ fn children(hash: BlockHash, bytes: &[u8]) -> Result<Vec<BlockHash>, Error> {
     decode(bytes).map(|node| node.below()).map_err(|source| Error::Decode { block: hash, source })
 }
 
-/// Uploads the blocks of a version that the hub lacks.
+/// Uploads the blocks of a version that the hub lacks. They count against the limit of `namespace`, unless it is empty.
 ///
 /// # Errors
 /// If a block is missing locally, or the hub rejects one.
-pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
+pub async fn push(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &str) -> Result<(), Error> {
     let started = std::time::Instant::now();
-    push_missing(link, blocks, root).await?;
+    push_missing(link, blocks, root, namespace).await?;
     // After a long upload, check again: the hub may have deleted an old version meanwhile, including blocks that this
     // version shares with it.
     if started.elapsed() > CALL_TIMEOUT {
-        push_missing(link, blocks, root).await?;
+        push_missing(link, blocks, root, namespace).await?;
     }
     Ok(())
 }
 
-async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(), Error> {
+async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace: &str) -> Result<(), Error> {
     const OP: &str = "push blocks";
     let mut lacking = missing(link, blocks, root).await?;
-    // Discovered top-down, sent bottom-up, so an interrupted push leaves mostly complete subtrees.
-    lacking.reverse();
-    for batch in lacking.chunks(BLOCKS_PER_CALL) {
+    while !lacking.is_empty() {
         let mut client = link.client(OP).await?;
-        let (batch, store) = (batch.to_vec(), blocks.clone());
+        let (store, namespace) = (blocks.clone(), namespace.to_owned());
         let read = move || {
-            let block = |hash: BlockHash| {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            // Discovered top-down, sent bottom-up, so an interrupted push leaves mostly complete subtrees.
+            while batch.len() < BLOCKS_PER_CALL
+                && bytes < BYTES_PER_CALL
+                && let Some(hash) = lacking.pop()
+            {
                 let data = read_block(&store, root, hash)?;
-                Ok(Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data })
-            };
-            batch.into_iter().map(block).collect::<Result<Vec<_>, Error>>()
+                bytes += data.len();
+                batch.push(Block { hash: name(&hash), data, namespace: namespace.clone(), more: Vec::new() });
+            }
+            Ok::<_, Error>((batch, lacking))
         };
-        let found = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
-        bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(found)))).await?;
+        let (batch, rest) = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: OP })??;
+        lacking = rest;
+        match bounded(OP, client.put_blocks(RequestStream::new(tokio_stream::iter(batch)))).await {
+            Err(Error::Hub { source, .. }) if source.code() == tonic::Code::ResourceExhausted => {
+                return Err(Error::NoRoom(source.message().to_owned()));
+            }
+            pushed => drop(pushed?),
+        }
     }
     Ok(())
+}
+
+fn name(hash: &BlockHash) -> Bytes {
+    Bytes::copy_from_slice(hash.as_bytes())
 }
 
 /// Uploads the blocks that hold the rows of a file report, if the report has rows.
@@ -155,7 +175,7 @@ async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result
 /// As [`push`].
 pub async fn push_report(link: &HubLink, blocks: &BlockStore, report: &Summary) -> Result<(), Error> {
     let Ok(root) = report.rows_root.parse() else { return Ok(()) };
-    push(link, blocks, root).await
+    push(link, blocks, root, "").await
 }
 
 fn read_block(store: &BlockStore, root: Root, hash: BlockHash) -> Result<Bytes, Error> {
@@ -171,7 +191,8 @@ async fn missing(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<Vec<
     while !level.is_empty() {
         let mut next = Vec::new();
         for names in level.chunks(NAMES_PER_CALL) {
-            let hashes = names.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
+            let hashes = names.iter().map(name).collect();
+            let names: HashSet<&BlockHash> = names.iter().collect();
             let mut client = link.client(OP).await?;
             let answer = bounded(OP, client.missing_blocks(BlockNames { hashes })).await?.into_inner();
             let named: Vec<BlockHash> = answer
@@ -211,11 +232,55 @@ pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
 pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let mut wanted: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     let mut seen: HashSet<BlockHash> = wanted.iter().copied().collect();
-    while let Some(hash) = wanted.pop() {
-        let bytes = fetch(link, blocks, hash).await?;
-        wanted.extend(children(hash, &bytes)?.into_iter().filter(|child| seen.insert(*child)));
+    while !wanted.is_empty() {
+        let next = wanted.split_off(wanted.len().saturating_sub(CONCURRENT_CALLS * NAMES_PER_CALL));
+        let store = blocks.clone();
+        let look = move || {
+            let (mut below, mut lacking) = (Vec::new(), Vec::new());
+            for hash in next {
+                // An unreadable block is fetched again, like a missing one.
+                match store.get_and_keep(&hash) {
+                    Some(bytes) => below.extend(children(hash, &bytes)?),
+                    None => lacking.push(hash),
+                }
+            }
+            Ok::<_, Error>((below, lacking))
+        };
+        let (mut below, mut lacking) =
+            fluvial_runtime::spawn_blocking(look).await.map_err(|_| Error::Ending { op: PULL })??;
+        while !lacking.is_empty() {
+            let shares = lacking.chunks(lacking.len().div_ceil(CONCURRENT_CALLS));
+            let fetched = futures::future::try_join_all(shares.map(|share| download(link, blocks, share))).await?;
+            let fetched: HashMap<BlockHash, Bytes> = fetched.into_iter().flatten().collect();
+            lacking.retain(|hash| !fetched.contains_key(hash));
+            for (hash, bytes) in &fetched {
+                below.extend(children(*hash, bytes)?);
+            }
+        }
+        wanted.extend(below.into_iter().filter(|child| seen.insert(*child)));
     }
     Ok(())
+}
+
+/// Fetches the first of `hashes` from the hub, with as many of the others as the hub sends, and stores them.
+async fn download(
+    link: &HubLink,
+    blocks: &BlockStore,
+    hashes: &[BlockHash],
+) -> Result<HashMap<BlockHash, Bytes>, Error> {
+    let Some((first, others)) = hashes.split_first() else { return Ok(HashMap::new()) };
+    let mut client = link.client(PULL).await?;
+    let request = BlockRequest { hash: name(first), more: others.iter().map(name).collect() };
+    let Block { data, more, .. } = bounded(PULL, client.get_block(request)).await?.into_inner();
+    let mut sent: HashMap<_, _> = more.into_iter().chain([data]).map(|bytes| (BlockHash::of(&bytes), bytes)).collect();
+    let fetched: HashMap<_, _> = hashes.iter().filter_map(|hash| sent.remove_entry(hash)).collect();
+    if !fetched.contains_key(first) {
+        return Err(Error::OtherBytes { block: *first });
+    }
+    let (store, all) = (blocks.clone(), fetched.values().cloned().collect::<Vec<_>>());
+    let put = fluvial_runtime::spawn_blocking(move || store.put_all(&all)).await;
+    put.map_err(|_| Error::Ending { op: PULL })?.map_err(Error::Store)?;
+    Ok(fetched)
 }
 
 /// Like [`pull_all`], for work on a few changed paths. Each version is checked only the first time. The store then
@@ -264,21 +329,36 @@ impl BlockFetcher for Fetcher {
 /// # Errors
 /// As [`pull`].
 pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Result<Bytes, Error> {
-    const OP: &str = "pull block";
-    let store = blocks.clone();
-    let here = fluvial_runtime::spawn_blocking(move || store.get_and_keep(&hash)).await;
+    Ok(fetch_with(link, blocks, hash, Vec::new()).await?.0)
+}
+
+/// Like [`fetch`], and also returns up to a megabyte of the blocks `more`, for a node that pulls through this agent.
+///
+/// # Errors
+/// As [`pull`].
+pub async fn fetch_with(
+    link: &HubLink,
+    blocks: &BlockStore,
+    hash: BlockHash,
+    mut more: Vec<BlockHash>,
+) -> Result<(Bytes, Vec<Bytes>), Error> {
+    more.truncate(NAMES_PER_CALL);
+    let (store, others) = (blocks.clone(), more.clone());
+    let read = move || {
+        let first = store.get_and_keep(&hash)?;
+        let mut bytes = first.len();
+        let fits = |block: &Bytes| {
+            bytes += block.len();
+            bytes <= 1 << 20
+        };
+        Some((first.clone(), others.iter().filter_map(|hash| store.get_and_keep(hash)).take_while(fits).collect()))
+    };
     // An unreadable block is fetched again, like a missing one.
-    if let Some(bytes) = here.map_err(|_| Error::Ending { op: OP })? {
-        return Ok(bytes);
+    if let Some(here) = fluvial_runtime::spawn_blocking(read).await.map_err(|_| Error::Ending { op: PULL })? {
+        return Ok(here);
     }
-    let mut client = link.client(OP).await?;
-    let request = BlockRequest { hash: Bytes::copy_from_slice(hash.as_bytes()) };
-    let data = bounded(OP, client.get_block(request)).await?.into_inner().data;
-    if BlockHash::of(&data) != hash {
-        return Err(Error::OtherBytes { block: hash });
-    }
-    let (store, copy) = (blocks.clone(), data.clone());
-    let put = fluvial_runtime::spawn_blocking(move || store.put(&copy)).await;
-    put.map_err(|_| Error::Ending { op: OP })?.map_err(Error::Store)?;
-    Ok(data)
+    more.insert(0, hash);
+    let mut fetched = download(link, blocks, &more).await?;
+    let first = fetched.remove(&hash).ok_or(Error::OtherBytes { block: hash })?;
+    Ok((first, fetched.into_values().collect()))
 }

@@ -469,7 +469,7 @@ impl AgentService for Service {
         let hash = request.into_inner().hash;
         let name = BlockHash::from_bytes(hash[..].try_into().unwrap());
         let data = self.memory().blocks.get(&name).cloned().ok_or_else(|| Status::not_found("no such block"))?;
-        Ok(Response::new(Block { hash, data }))
+        Ok(Response::new(Block { hash, data, ..Default::default() }))
     }
 }
 

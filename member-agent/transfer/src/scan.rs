@@ -85,6 +85,7 @@ fn generation_name(generation: i64) -> String {
 
 /// The result of [`scan_or_list`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a scan returns one, and nobody collects them")]
 pub enum Scanned {
     Complete(Scan),
     /// The totals of a listing that lacks the metadata of its objects.

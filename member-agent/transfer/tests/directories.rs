@@ -120,7 +120,10 @@ async fn scans_leave_no_listing_behind() {
     let root = scan(&source, &blocks, CancellationToken::new()).await.unwrap().root;
     let files: Vec<_> =
         describe(blocks.directory()).into_keys().filter(|it| blocks.directory().join(it).is_file()).collect();
-    assert!(files.len() == 1 && blocks.has(&root.block()), "{files:?}");
+    assert!(
+        files.iter().all(|file| file.to_string_lossy().starts_with("blocks.db")) && blocks.has(&root.block()),
+        "{files:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

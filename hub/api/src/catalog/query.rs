@@ -92,7 +92,10 @@ pub enum QueryError {
     /// A syntax error or an unknown name.
     #[error("invalid statement: {message}")]
     Sql { message: String },
-    #[error("cannot list the files of {version}: {why}; the condition dataset != '{dataset}' leaves them out")]
+    #[error(
+        "cannot list the files of {version}: {why}; `fluvial dataset rescan {dataset}` restores the manifest of the \
+         current version, and the condition dataset != '{dataset}' leaves them out"
+    )]
     Manifest { version: String, dataset: String, why: String },
     #[error("{running} statements are already running; waited {waited:?} for one to finish")]
     Busy { running: usize, waited: Duration },

@@ -2,7 +2,8 @@
 //!
 //! A version is referenced while its root appears anywhere in the store: in a dataset, copy, cache, assignment or
 //! report. When a dataset changes, this hub fetches the dataset's missing blocks, so losing one hub loses no version. A
-//! periodic [sweep](mod@super::sweep) deletes unreachable blocks. It runs early when many versions have been dropped.
+//! periodic [sweep](mod@super::sweep) deletes unreachable blocks. It runs early when many versions have been dropped,
+//! or when the hubs are short of space.
 //!
 //! Invariants: a block that is reachable from a stored root is never deleted. A block that the hub has confirmed to an
 //! agent as present stays for days ([`Blocks::incomplete`] touches it), which gives the agent time to report the root.
@@ -19,11 +20,12 @@ use fluvial_model::manifest::{BlockHash, Root};
 use fluvial_model::protocol::report::REPORTS;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
+use fluvial_runtime::clock;
 use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::sweep::{DROPPED_GRACE_PERIOD, Roots, is_older};
+use super::sweep::{DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
 use super::{BlockError, Blocks};
 
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
@@ -134,10 +136,12 @@ async fn follow(
         for event in watch.next().await? {
             let roots = event.value.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
             let before = event.previous.as_ref().map(|kv| roots_in(&kv.value)).unwrap_or_default();
-            dropped.note(&before, &roots, SystemTime::now());
+            dropped.note(&before, &roots, clock::for_records());
             let Some(blocks) = replica else { continue };
+            let key = event.value.as_ref().and_then(|kv| kv.key.strip_prefix(prefix));
+            let namespace = key.and_then(|key| key.split_once('/')).map_or("", |(namespace, _)| namespace);
             for root in roots.into_iter().filter(|root| !before.contains(root)) {
-                if !blocks.complete(root.block()).await? {
+                if !blocks.complete(root.block(), namespace).await? {
                     tracing::debug!(%root, "no hub has all blocks of this version");
                 }
             }
@@ -146,11 +150,18 @@ async fn follow(
 }
 
 async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
+    match blocks.take_over().await {
+        Ok(0) => {}
+        Ok(files) => tracing::info!(files, "moved the manifest blocks of an earlier release into the database"),
+        // The files stay readable, and each sweep tries again.
+        Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "cannot move manifest blocks"),
+    }
     let mut due = Instant::now() + FIRST_SWEEP_DELAY;
     loop {
         tokio::time::sleep(MIN_PAUSE).await;
         let started = Instant::now();
-        if started < due && dropped.expired(SystemTime::now()) < WORTH_A_SWEEP {
+        let is_early = started < due && !objects.store.space().is_low();
+        if is_early && dropped.expired(clock::for_deletions()) < WORTH_A_SWEEP {
             continue;
         }
         match collect_blocks(blocks, objects, dropped).await {
@@ -158,19 +169,21 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
             Err(error) => tracing::warn!(error = &error as &dyn std::error::Error, "failed to look for unused blocks"),
         }
         due = Instant::now() + POLL_INTERVAL;
-        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(POLL_INTERVAL)).await;
+        let longest = if objects.store.space().is_low() { DROPPED_GRACE_PERIOD } else { POLL_INTERVAL };
+        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).min(longest)).await;
     }
 }
 
 /// Fetches the missing blocks of all versions and deletes unneeded blocks. Returns the number deleted.
 async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -> Result<usize, SweepError> {
-    let (mut stored, now) = (HashSet::new(), SystemTime::now());
+    let (mut stored, now) = (HashSet::new(), clock::for_deletions());
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {
         stored.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
     })
     .await?;
-    let roots = Roots { stored: stored.into_iter().collect(), dropped: dropped.roots().clone(), now };
+    let grace_period = if objects.store.space().is_low() { SHORT_GRACE_PERIOD } else { GRACE_PERIOD };
+    let roots = Roots { stored: stored.into_iter().collect(), dropped: dropped.roots().clone(), now, grace_period };
     let removed = blocks.sweep(roots).await?;
     dropped.forget_expired(now);
     Ok(removed)

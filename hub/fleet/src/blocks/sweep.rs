@@ -7,15 +7,13 @@
 //!
 //! Invariant: if a block is kept, all blocks below it are kept too.
 
-use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
-use bytes::Bytes;
 use fluvial_model::manifest::BlockHash;
 
-use super::directory::{Directory, below};
+use super::local::{Local, below};
 
 /// How long an unreferenced block is kept after it was last touched. Far longer than an agent takes to report a
 /// version.
@@ -23,98 +21,93 @@ pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 /// How long the blocks of a dropped version are kept, so that queries and snapshots can finish reading it.
 pub(super) const DROPPED_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
+/// Replaces [`GRACE_PERIOD`] while the hubs are short of space, so that a refused upload does not hold it for a week.
+pub(super) const SHORT_GRACE_PERIOD: Duration = Duration::from_secs(1800);
+/// How many blocks are deleted while uploads wait.
+const DELETED_AT_ONCE: usize = 4096;
+
 /// The input of a sweep: the roots that the store names, and the roots that it has stopped naming.
 pub(super) struct Roots {
     pub stored: Vec<BlockHash>,
     /// When each root was last removed from a stored object. Another object may still name the root.
     pub dropped: HashMap<BlockHash, SystemTime>,
     pub now: SystemTime,
+    pub grace_period: Duration,
 }
 
 pub(super) fn is_older(time: SystemTime, age: Duration, now: SystemTime) -> bool {
     now.duration_since(time).is_ok_and(|elapsed| elapsed > age)
 }
 
-/// Reads every block of the stored roots through `fetch`, deletes the blocks that nothing needs, and returns their
-/// number.
-pub(super) fn sweep(
-    directory: &Directory,
-    Roots { stored, dropped, now }: Roots,
-    fetch: &dyn Fn(&BlockHash) -> Option<Bytes>,
-) -> io::Result<usize> {
-    let local = |hash: &BlockHash| directory.get(*hash).ok().flatten();
+/// Deletes the blocks that nothing needs, and returns their number. Deletes nothing if the disk fails before it knows
+/// which blocks are needed.
+pub(super) fn sweep(local: &Local, roots: Roots) -> io::Result<usize> {
+    *local.touched() = Some(Vec::new());
+    let removed = find_unused(local, roots).and_then(|(needed, unused)| remove(local, needed, &unused));
+    *local.touched() = None;
+    removed
+}
+
+/// Returns the blocks that are needed, and the others.
+fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, Vec<BlockHash>)> {
+    let Roots { mut stored, dropped, now, grace_period } = roots;
     let (mut expired, recent): (Vec<_>, Vec<_>) =
         dropped.into_iter().partition(|(_, time)| is_older(*time, DROPPED_GRACE_PERIOD, now));
     let mut needed = HashSet::new();
-    let unreadable = Cell::new(None::<BlockHash>);
-    let read = |hash: &BlockHash| {
-        let data = fetch(hash);
-        if data.is_none() && directory.path(hash).try_exists().unwrap_or(true) {
-            unreadable.set(Some(*hash));
-        }
-        data
-    };
-    walk(stored, &read, |hash| needed.insert(hash));
-    if let Some(hash) = unreadable.get() {
-        return Err(io::Error::other(format!("block {hash} cannot be read, so the blocks that it needs are unknown")));
-    }
-    walk(recent.into_iter().map(|(root, _)| root).collect(), &local, |hash| needed.insert(hash));
-    // Remove the blocks that may be deleted from the cache of complete subtrees. An agent that asks about such a block
-    // then causes all blocks below it to be touched, which protects them from this sweep.
-    directory.remember_complete_only(&needed);
+    stored.extend(recent.into_iter().map(|(root, _)| root));
+    walk(local, stored, |hash| needed.insert(hash))?;
 
     let mut dropped_at = HashMap::new();
     expired.sort_unstable_by_key(|(_, time)| std::cmp::Reverse(*time));
     for (root, time) in expired {
-        walk(vec![root], &local, |hash| {
+        walk(local, vec![root], |hash| {
             !needed.contains(&hash) && !dropped_at.contains_key(&hash) && dropped_at.insert(hash, time).is_none()
-        });
+        })?;
     }
 
     let (mut unused, mut unreported) = (Vec::new(), Vec::new());
-    directory.for_each_file(|path, hash| {
-        if hash.is_some_and(|hash| needed.contains(&hash)) {
-            return;
-        }
-        // The file may be gone: a temporary file may have been renamed by now.
-        let Ok(touched) = fs::metadata(&path).and_then(|found| found.modified()) else { return };
-        let is_dropped = hash.and_then(|hash| dropped_at.get(&hash)).is_some_and(|time| touched <= *time);
-        if is_dropped || is_older(touched, GRACE_PERIOD, now) {
-            unused.push((path, hash, touched));
-        } else {
-            unreported.extend(hash);
+    local.database.for_each(|hash, touched| {
+        if !needed.contains(&hash) {
+            let is_dropped = dropped_at.get(&hash).is_some_and(|time| touched <= *time);
+            if is_dropped || is_older(touched, grace_period, now) { unused.push(hash) } else { unreported.push(hash) }
         }
     })?;
-    walk(unreported, &local, |hash| needed.insert(hash));
+    walk(local, unreported, |hash| needed.insert(hash))?;
+    unused.retain(|hash| !needed.contains(hash));
+    Ok((needed, unused))
+}
 
+/// Deletes the `unused` blocks, except those below a block that is touched before its turn comes.
+fn remove(local: &Local, mut needed: HashSet<BlockHash>, unused: &[BlockHash]) -> io::Result<usize> {
+    // An agent that asks about one of them from now on gets an answer from the disk.
+    local.forget_complete(unused);
     let mut removed = 0;
-    for (path, hash, touched) in unused {
-        if !hash.is_some_and(|hash| needed.contains(&hash)) {
-            removed += usize::from(directory.remove_unless_touched(&path, touched)?);
-        }
+    for batch in unused.chunks(DELETED_AT_ONCE) {
+        let mut touched = local.touched();
+        walk(local, touched.replace(Vec::new()).unwrap_or_default(), |hash| needed.insert(hash))?;
+        let batch: Vec<BlockHash> = batch.iter().filter(|hash| !needed.contains(hash)).copied().collect();
+        removed += local.database.remove(&batch, fluvial_runtime::clock::for_records())?;
     }
     Ok(removed)
 }
 
 /// Walks the trees from their roots, and descends into the blocks for which `enter` returns true.
-fn walk(
-    mut waiting: Vec<BlockHash>,
-    get: &dyn Fn(&BlockHash) -> Option<Bytes>,
-    mut enter: impl FnMut(BlockHash) -> bool,
-) {
+fn walk(local: &Local, mut waiting: Vec<BlockHash>, mut enter: impl FnMut(BlockHash) -> bool) -> io::Result<()> {
     while let Some(hash) = waiting.pop() {
         if enter(hash)
-            && let Some(data) = get(&hash)
+            && let Some(data) = local.get(&hash)?
         {
             waiting.extend(below(&data));
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
+    use fluvial_blocks::{Access, BlockDatabase};
     use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder};
 
     use super::*;
@@ -122,20 +115,19 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     struct Hub {
-        directory: Directory,
-        folder: tempfile::TempDir,
+        local: Local,
+        _folder: tempfile::TempDir,
     }
 
     impl Hub {
         fn new() -> Self {
             let folder = tempfile::tempdir().unwrap();
-            Self { directory: Directory::open(folder.path()).unwrap(), folder }
+            Self { local: Local::new(BlockDatabase::open(folder.path(), Access::Exclusive).unwrap()), _folder: folder }
         }
 
         /// Uploads a version with one directory, and so one block, for each size. Returns its root.
         fn upload(&self, sizes: &[u64]) -> BlockHash {
-            let mut builder =
-                TreeBuilder::new(|hash: BlockHash, data: Vec<u8>| self.directory.put(hash, &data, false).map(drop));
+            let mut builder = TreeBuilder::new(|_, data: Vec<u8>| self.local.put(&[data.into()], "team"));
             for (index, size) in sizes.iter().enumerate() {
                 let file = File { size: *size, mtime_ns: 0, mode: 0o644, digest: None };
                 builder.push(&RelativePath::parse(&format!("d{index}/f")).unwrap(), Entry::File(file)).unwrap();
@@ -143,27 +135,32 @@ mod tests {
             builder.finish().unwrap().root.block()
         }
 
-        fn set_age(&self, age: Duration) {
-            let set = |path, _| fs::File::open(path).unwrap().set_modified(SystemTime::now() - age).unwrap();
-            self.directory.for_each_file(set).unwrap();
+        fn all(&self) -> Vec<BlockHash> {
+            let mut all = Vec::new();
+            self.local.database.for_each(|hash, _| all.push(hash)).unwrap();
+            all
         }
 
+        fn set_age(&self, age: Duration) {
+            self.local.database.touch(&self.all(), SystemTime::now() - age).unwrap();
+        }
+
+        /// Asks as an agent does.
         fn is_complete(&self, root: BlockHash) -> bool {
-            self.directory.is_subtree_complete(root, &|hash| self.directory.get(*hash).unwrap())
+            self.local.touch(&[root]).unwrap();
+            self.local.is_complete(root, &|| false).unwrap()
         }
 
         fn sweep(&self, stored: &[BlockHash], dropped_ago: &[(BlockHash, Duration)]) -> usize {
             let now = SystemTime::now();
             let dropped = dropped_ago.iter().map(|(root, ago)| (*root, now - *ago)).collect();
-            let roots = Roots { stored: stored.to_vec(), dropped, now };
-            sweep(&self.directory, roots, &|hash| self.directory.get(*hash).unwrap()).unwrap()
+            sweep(&self.local, Roots { stored: stored.to_vec(), dropped, now, grace_period: GRACE_PERIOD }).unwrap()
         }
 
         fn assert_has_exactly(&self, roots: &[BlockHash]) {
-            let (mut wanted, mut found) = (BTreeSet::new(), BTreeSet::new());
-            walk(roots.to_vec(), &|hash| self.directory.get(*hash).unwrap(), |hash| wanted.insert(hash));
-            self.directory.for_each_file(|_, hash| found.extend(hash)).unwrap();
-            assert_eq!(found, wanted);
+            let mut wanted = BTreeSet::new();
+            walk(&self.local, roots.to_vec(), |hash| wanted.insert(hash)).unwrap();
+            assert_eq!(BTreeSet::from_iter(self.all()), wanted);
         }
     }
 
@@ -176,7 +173,7 @@ mod tests {
         assert_eq!(hub.sweep(&[stored], &[]), 0);
         assert!(hub.is_complete(asked_for));
         hub.set_age(GRACE_PERIOD + HOUR);
-        assert!(hub.is_complete(asked_for), "answered from memory");
+        assert!(hub.is_complete(asked_for));
         assert_eq!(hub.sweep(&[stored], &[]), 2);
         hub.assert_has_exactly(&[stored, asked_for]);
     }
@@ -206,23 +203,38 @@ mod tests {
     }
 
     #[test]
+    fn a_version_that_an_agent_asks_about_during_a_sweep_stays_whole() {
+        let hub = Hub::new();
+        let [asked_for, _] = [[1, 2], [3, 4]].map(|sizes| hub.upload(&sizes));
+        *hub.local.touched() = Some(Vec::new());
+        let unused = hub.all();
+        assert!(hub.is_complete(asked_for));
+        assert_eq!(remove(&hub.local, HashSet::new(), &unused).unwrap(), 3);
+        hub.assert_has_exactly(&[asked_for]);
+    }
+
+    #[test]
     fn nothing_is_deleted_while_a_stored_block_cannot_be_read() {
         let hub = Hub::new();
         let root = hub.upload(&[1, 2]);
         hub.set_age(GRACE_PERIOD + HOUR);
-        let roots = Roots { stored: vec![root], dropped: HashMap::new(), now: SystemTime::now() };
-        sweep(&hub.directory, roots, &|_| None).unwrap_err();
+        // Reading a directory in the place of a block's file fails.
+        let unreadable = BlockHash::of(b"unreadable");
+        let name = unreadable.to_string();
+        std::fs::create_dir_all(hub.local.database.directory().join(&name[..2]).join(&name[2..])).unwrap();
+        let now = SystemTime::now();
+        sweep(&hub.local, Roots { stored: vec![unreadable], dropped: HashMap::new(), now, grace_period: GRACE_PERIOD })
+            .unwrap_err();
         hub.assert_has_exactly(&[root]);
     }
 
     #[test]
     fn version_with_a_missing_block_is_incomplete() {
-        let mut hub = Hub::new();
+        let hub = Hub::new();
         let root = hub.upload(&[1, 2]);
         assert!(hub.is_complete(root));
-        let lost = below(&hub.directory.get(root).unwrap().unwrap())[0];
-        fs::remove_file(hub.directory.path(&lost)).unwrap();
-        hub.directory = Directory::open(hub.folder.path()).unwrap();
+        let lost = below(&hub.local.get(&root).unwrap().unwrap())[0];
+        hub.local.database.remove(&[lost], SystemTime::now()).unwrap();
         assert!(!hub.is_complete(root));
     }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_core::liveness::Liveness;
@@ -20,7 +19,7 @@ use tonic::{Request, Response, Status};
 use super::agent_identity::TAKEOVER;
 use super::context::SessionContext;
 use super::grpc_status::store_status;
-use super::{AskError, block_status, origin};
+use super::{AskError, origin};
 use crate::blocks::block_hash;
 use crate::hub_registry::admitted_hubs;
 use crate::keys::audit_action;
@@ -66,10 +65,12 @@ impl From<AskError> for Status {
 impl HubService for HubCalls {
     /// Reads only the local disk: asking peers would loop back to the caller.
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
-        let hash = block_hash(&request.get_ref().hash).map_err(|error| block_status(&error))?;
-        let found = self.context.blocks.get_local(hash).await.map_err(|error| block_status(&error))?;
+        let v1::BlockRequest { hash: name, more } = request.into_inner();
+        let hash = block_hash(&name)?;
+        let found = self.context.blocks.get_local(hash).await?;
         let data = found.ok_or_else(|| Status::not_found(format!("block {hash} not found")))?;
-        Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
+        let more = self.context.blocks.more(&data, &more).await?;
+        Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }
 
     async fn ask_agent(&self, request: Request<v1::AskAgentRequest>) -> Result<Response<v1::AskReply>, Status> {

@@ -33,7 +33,6 @@ use fluvial_model::catalog::PROJECTION;
 use fluvial_model::fleet::restored;
 use fluvial_model::fleet::rotation::{Phase, Rotation, SharedKey};
 use fluvial_model::kinds::{BackupRepository, Dataset, JoinToken};
-use fluvial_model::manifest::BlockHash;
 use fluvial_model::protocol::desired::ASSIGNMENTS;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::store::Revision;
@@ -48,7 +47,7 @@ use zeroize::Zeroizing;
 use super::error::SnapshotError;
 use super::format::{Contents, Reader, inspect};
 use crate::address::advertised;
-use crate::blocks::Blocks;
+use crate::blocks::{Batch, Blocks, verify};
 use crate::data_dir::{DataDirectory, HubRecord};
 use crate::error::RunError;
 use crate::hub_registry::{AdmittedHub, HUBS, NEXT_HUB_KEY, hub_key};
@@ -187,17 +186,19 @@ impl Restoring {
         self.data_dir.write_data_key(&data_key).map_err(RunError::DataDirectory)?;
         self.seeding.put(&key_id_key(&self.cluster), key_id(&data_key).as_bytes())?;
         let blocks = Blocks::open(&self.data_dir.blocks())?;
+        let mut batch = Batch::default();
         while let Some(record) = reader.record()? {
             match record {
                 Record::Object(object) => self.object(&object)?,
                 Record::Block(block) => {
-                    let hash = <[u8; 32]>::try_from(block.hash.as_ref()).map(BlockHash::from_bytes);
-                    let hash = hash.map_err(|_| SnapshotError::damaged("a block name has the wrong length"))?;
-                    blocks.put_unsynced(hash, &block.data)?;
+                    verify(&block.hash, &block.data)?;
+                    batch.push(block.data).map_or(Ok(()), |full| blocks.restore(&full))?;
                 }
                 Record::Keys(_) => return Err(SnapshotError::damaged("it contains a duplicate key record")),
             }
         }
+        blocks.restore(&batch.blocks)?;
+        drop(blocks);
         self.finish(&authority, &keys.ca, options)
     }
 

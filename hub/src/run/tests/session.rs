@@ -327,7 +327,11 @@ async fn heartbeats_are_answered_and_recorded() {
 async fn dataset(hub: &TestHub, identity: &Identity, content: &[u8]) {
     let mut blocks = Vec::new();
     let mut builder = TreeBuilder::new(|hash: BlockHash, data: Vec<u8>| {
-        blocks.push(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data: data.into() });
+        blocks.push(v1::Block {
+            hash: Bytes::copy_from_slice(hash.as_bytes()),
+            data: data.into(),
+            ..Default::default()
+        });
         Ok::<_, std::convert::Infallible>(())
     });
     let file = File { size: content.len() as u64, mtime_ns: 0, mode: 0o644, digest: Some(Digest::of(content)) };

@@ -85,8 +85,8 @@ async fn version(blocks: &Blocks) -> (String, Vec<BlockHash>) {
         }
     }
     let root = builder.finish().unwrap().root.to_string();
-    for (hash, data) in &made {
-        blocks.put(*hash, data.clone().into()).await.unwrap();
+    for (_, data) in &made {
+        blocks.put(vec![data.clone().into()], String::new()).await.unwrap();
     }
     (root, made.into_iter().map(|(hash, _)| hash).collect())
 }

@@ -24,7 +24,13 @@ async fn process_reconnects_after_a_thousand_versions() {
     // A volume has an owner, and other mounts a top mode, which is shorter.
     seen.iter_mut().for_each(|it| it.shown.owner = Some(fluvial_base::owner::Owner { uid: u32::MAX, gid: u32::MAX }));
     let (process, agent) = UnixSeqpacket::pair().unwrap();
-    let hello = FromMount::Hello { mount: "m".repeat(2048), pid: 1, serving: true, versions: wire::newest(&seen) };
+    let hello = FromMount::Hello {
+        mount: "m".repeat(2048),
+        pid: 1,
+        serving: true,
+        versions: wire::newest(&seen),
+        reads_database: true,
+    };
     wire::send(&process, &hello, None::<&File>).await.unwrap();
     let received = wire::receive::<FromMount>(&agent).await.unwrap().unwrap();
     let FromMount::Hello { versions: known, .. } = received.message else { unreachable!() };

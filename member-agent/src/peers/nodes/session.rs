@@ -119,11 +119,12 @@ impl AgentService for Nodes {
     ) -> Result<Response<v1::PutBlocksResponse>, Status> {
         node(&self.shared.cluster, &request)?;
         let mut given = request.into_inner();
-        let mut blocks = Vec::new();
+        let (mut blocks, mut bytes) = (Vec::new(), 0);
         while let Some(block) = given.message().await? {
-            if blocks.len() == blocks::BLOCKS_PER_CALL {
+            if blocks.len() == blocks::BLOCKS_PER_CALL || bytes >= blocks::BYTES_PER_CALL {
                 return Err(Status::invalid_argument("too many blocks in one call"));
             }
+            bytes += block.data.len();
             blocks.push(block);
         }
         let put = async |mut hub: blocks::Client| hub.put_blocks(RequestStream::new(tokio_stream::iter(blocks))).await;
@@ -168,13 +169,17 @@ impl AgentService for Nodes {
 
     async fn get_block(&self, request: Request<v1::BlockRequest>) -> Result<Response<v1::Block>, Status> {
         caller(&self.shared.cluster, &request)?;
-        let hash: [u8; 32] = request.get_ref().hash[..]
-            .try_into()
-            .map_err(|_| Status::invalid_argument("a block's name must be 32 bytes"))?;
-        let hash = BlockHash::from_bytes(hash);
-        let data = blocks::fetch(&self.shared.link, &self.shared.blocks, hash).await;
-        let data = data.map_err(|error| Status::unavailable(fluvial_model::causes::chain(&error)))?;
-        Ok(Response::new(v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data }))
+        let v1::BlockRequest { hash: name, more } = request.into_inner();
+        let parse = |name: &Bytes| {
+            name[..]
+                .try_into()
+                .map(BlockHash::from_bytes)
+                .map_err(|_| Status::invalid_argument("a block's name must be 32 bytes"))
+        };
+        let more = more.iter().map(parse).collect::<Result<_, _>>()?;
+        let found = blocks::fetch_with(&self.shared.link, &self.shared.blocks, parse(&name)?, more).await;
+        let (data, more) = found.map_err(|error| Status::unavailable(fluvial_model::causes::chain(&error)))?;
+        Ok(Response::new(v1::Block { hash: name, data, more, ..v1::Block::default() }))
     }
 }
 

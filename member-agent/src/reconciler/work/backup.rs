@@ -167,7 +167,7 @@ impl BackupTasks {
         };
         let copy = await_allowance(Box::pin(copy), &work.copy, cancel);
         let restored = self.copies.follow_copy(id, generation, changes, copy, unfinished).await?;
-        blocks::push(&self.core.link, &self.core.blocks, restored.copy.root).await?;
+        blocks::push(&self.core.link, &self.core.blocks, restored.copy.root, &work.copy.dataset.namespace).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &restored.lacks).await?;
         let mut copy = report::copied(&restored.copy, &work.copy.target);
         copy.result.get_or_insert_default().files = restored.lacks;

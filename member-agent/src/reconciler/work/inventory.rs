@@ -191,7 +191,7 @@ impl Requests {
         }
         if !dry_run {
             for root in &roots {
-                Box::pin(blocks::push(&self.core.link, &store, *root)).await.map_err(|error| chain(&error))?;
+                Box::pin(blocks::push(&self.core.link, &store, *root, "")).await.map_err(|error| chain(&error))?;
             }
         }
         Ok(Contents {

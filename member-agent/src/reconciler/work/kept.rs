@@ -64,7 +64,7 @@ impl CopyTasks {
             let store = self.core.blocks.clone();
             let found = fluvial_runtime::spawn_blocking(move || covered_by(root, base, &store)).await;
             let Some(built) = found.map_err(|_| WorkError::Cancelled)?? else { continue };
-            blocks::push(&self.core.link, &self.core.blocks, built.root).await?;
+            blocks::push(&self.core.link, &self.core.blocks, built.root, &work.dataset.namespace).await?;
             let version =
                 Version { root: built.root.to_string(), totals: report::totals(built.totals), digested: true };
             covered.push((root.to_string(), version));

@@ -234,7 +234,7 @@ impl CopyTasks {
         let copy = await_allowance(copy, work, cancel);
         let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
         let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
-        blocks::push(&self.core.link, &self.core.blocks, copied.root).await?;
+        blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
         let progress = report::progress(&changes.borrow());
         let mut report = self.result(work, &copied, progress);

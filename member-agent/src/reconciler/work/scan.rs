@@ -77,9 +77,9 @@ impl ScanTasks {
                 return Ok(Report::Scan(ScanReport { generation, request, listed, top_mode, ..ScanReport::default() }));
             }
         };
-        blocks::push(&self.core.link, &self.core.blocks, found.root).await?;
+        blocks::push(&self.core.link, &self.core.blocks, found.root, &work.dataset.namespace).await?;
         if let Some(carried) = found.carried {
-            blocks::push(&self.core.link, &self.core.blocks, carried.root).await?;
+            blocks::push(&self.core.link, &self.core.blocks, carried.root, &work.dataset.namespace).await?;
         }
         blocks::push_report(&self.core.link, &self.core.blocks, &found.skipped).await?;
         let totals = report::totals(found.totals);

@@ -81,8 +81,17 @@ const fn is_lost(error: &TransferError) -> bool {
 /// # Errors
 /// If a block is missing or cannot be stored.
 pub fn covered_by(root: Root, base: Root, blocks: &BlockStore) -> Result<Option<Built>, TransferError> {
+    blocks.in_batches(|put| build_covered(root, base, blocks, put))
+}
+
+fn build_covered(
+    root: Root,
+    base: Root,
+    blocks: &BlockStore,
+    put: &dyn Fn(Vec<u8>) -> Result<(), TransferError>,
+) -> Result<Option<Built>, TransferError> {
     let unreadable = |source| TransferError::Manifest { op: "compare a version with a copy", source };
-    let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| blocks.put(&bytes).map(drop));
+    let mut tree = TreeBuilder::new(|_, bytes| put(bytes));
     let mut present = walk(base, blocks.getter());
     for entry in walk(root, blocks.getter()) {
         let (path, mut entry) = entry.map_err(unreadable)?;

@@ -1,37 +1,41 @@
-//! A directory of manifest blocks by hash: two hex digits of fan-out, atomic writes, verified on every read.
+//! An agent's manifest blocks, and the listings that are kept beside them.
 //!
-//! A block's modification time says when the block was last needed, to within [`TOUCH_INTERVAL`], and garbage
-//! collection relies on it. A follower leaves a few unused blocks behind with each change, so the blocks of [`recent`]
-//! patches are collected much sooner.
+//! The database records when each block was last needed, to within [`TOUCH_INTERVAL`], and garbage collection relies on
+//! that. A follower leaves a few unused blocks behind with each change, so the blocks of [`recent`] patches are
+//! collected much sooner.
 
 mod batch;
 mod recent;
 
 use std::collections::HashSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{BlockHash, Built, Edit, Root, block::MAX_BLOCK_BYTES, decode, patch};
+use fluvial_blocks::{Access, BlockDatabase};
+use fluvial_runtime::clock;
 use tempfile::TempDir;
 
 use self::recent::{Recent, SUPERSEDED};
 use crate::TransferError;
 
-/// Blocks on disk. Calls are short (one file of at most 256 KiB) and block the thread.
+/// Blocks on disk. Calls block the thread.
 #[derive(Debug, Clone)]
 pub struct BlockStore {
-    directory: PathBuf,
+    database: Arc<BlockDatabase>,
     /// Garbage collection holds this lock exclusively from finding a block unused until it has deleted the block.
     deleting: Arc<RwLock<()>>,
     recent: Arc<Mutex<Recent>>,
 }
 
-/// How old a block's modification time may get before use updates it.
+/// How old a block's time of use may get before use updates it.
 const TOUCH_INTERVAL: Duration = Duration::from_hours(24);
+/// How many blocks garbage collection deletes while readers wait.
+const DELETED_AT_ONCE: usize = 4096;
 /// The subdirectory for temporary listings.
 const SCRATCH: &str = "scratch";
 /// The subdirectory for the listings that scans keep, and how long an unused listing stays. They expire because the
@@ -45,15 +49,26 @@ impl BlockStore {
     /// # Errors
     /// When the directory cannot be created.
     pub fn open(directory: impl Into<PathBuf>) -> Result<Self, TransferError> {
-        let directory = directory.into();
-        fs::create_dir_all(&directory).map_err(|source| failed("open", &directory, source))?;
-        Ok(Self { directory, deleting: Arc::default(), recent: Arc::default() })
+        Self::with_access(&directory.into(), Access::Shared)
+    }
+
+    /// Opens the store of another process, which alone writes to it.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_for_reading(directory: &Path) -> Result<Self, TransferError> {
+        Self::with_access(directory, Access::Reader)
+    }
+
+    fn with_access(directory: &Path, access: Access) -> Result<Self, TransferError> {
+        let database = BlockDatabase::open(directory, access).map_err(|source| failed("open", directory, source))?;
+        Ok(Self { database: Arc::new(database), deleting: Arc::default(), recent: Arc::default() })
     }
 
     /// The directory that holds the blocks.
     #[must_use]
     pub fn directory(&self) -> &Path {
-        &self.directory
+        self.database.directory()
     }
 
     /// A temporary directory on the same disk, removed when it is dropped.
@@ -61,7 +76,7 @@ impl BlockStore {
     /// # Errors
     /// When it cannot be created.
     pub fn scratch(&self) -> Result<TempDir, TransferError> {
-        let parent = self.directory.join(SCRATCH);
+        let parent = self.directory().join(SCRATCH);
         let made = fs::create_dir_all(&parent).and_then(|()| TempDir::new_in(&parent));
         made.map_err(|source| failed("make directory", &parent, source))
     }
@@ -71,7 +86,7 @@ impl BlockStore {
     /// # Errors
     /// When its directory cannot be created.
     pub fn scan_listing(&self, name: &str) -> Result<PathBuf, TransferError> {
-        let parent = self.directory.join(SCANS);
+        let parent = self.directory().join(SCANS);
         fs::create_dir_all(&parent).map_err(|source| failed("make directory", &parent, source))?;
         Ok(parent.join(BlockHash::of(name.as_bytes()).to_string()))
     }
@@ -80,37 +95,23 @@ impl BlockStore {
     /// Nothing may be using the store.
     pub fn clear_scratch(&self) {
         for name in [SCRATCH, "tags", "backup"] {
-            let _ = fs::remove_dir_all(self.directory.join(name));
+            let _ = fs::remove_dir_all(self.directory().join(name));
         }
     }
 
-    fn file(&self, hash: &BlockHash) -> PathBuf {
-        let text = hash.to_string();
-        self.directory.join(&text[..2]).join(&text[2..])
-    }
-
-    /// Whether the block exists (its bytes are checked when they are read).
+    /// Whether the block is there and intact.
     #[must_use]
     pub fn has(&self, hash: &BlockHash) -> bool {
-        self.file(hash).is_file()
+        self.get(hash).is_ok_and(|block| block.is_some())
     }
 
-    /// The block; `None` if it is missing.
+    /// The block; `None` if it is missing or damaged.
     ///
     /// # Errors
-    /// When it cannot be read or is damaged.
+    /// When the disk fails.
     pub fn get(&self, hash: &BlockHash) -> Result<Option<Bytes>, TransferError> {
-        let file = self.file(hash);
-        let bytes = match fs::read(&file) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(source) => return Err(failed("read block", &file, source)),
-        };
-        if BlockHash::of(&bytes) != *hash {
-            let source = io::Error::new(io::ErrorKind::InvalidData, "its content does not match its hash");
-            return Err(failed("read block", &file, source));
-        }
-        Ok(Some(bytes.into()))
+        let block = self.database.get(hash).map_err(|source| failed("read block", self.directory(), source))?;
+        Ok(block.map(|block| block.data.into()))
     }
 
     /// The block, if it is there and intact. Garbage collection counts it as in use.
@@ -118,13 +119,34 @@ impl BlockStore {
     pub fn get_and_keep(&self, hash: &BlockHash) -> Option<Bytes> {
         let _kept = self.deleting.read().unwrap_or_else(PoisonError::into_inner);
         self.recent().transient.remove(hash);
-        let bytes = self.get(hash).ok()??;
-        let file = self.file(hash);
-        if is_older(&file, TOUCH_INTERVAL) {
+        let block = self.database.get(hash).ok()??;
+        let now = clock::for_records();
+        if block.used + TOUCH_INTERVAL < now {
             // The error is ignored: this fails on a read-only disk, where the block cannot be deleted either.
-            let _ = fs::File::open(&file).and_then(|file| file.set_modified(SystemTime::now()));
+            let _ = self.database.touch(&[*hash], now);
         }
-        Some(bytes)
+        Some(block.data.into())
+    }
+
+    /// Moves the blocks that an earlier release has left in files into the database. Returns their number.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn take_over(&self) -> Result<usize, TransferError> {
+        self.database.take_over().map_err(|source| failed("move blocks", self.directory(), source))
+    }
+
+    /// Writes the blocks of these versions as files too, for a mount process of an earlier release.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn write_files(&self, roots: &[Root]) -> Result<(), TransferError> {
+        let blocks = visit(roots, self.getter()).blocks;
+        let written = blocks
+            .iter()
+            .filter_map(self.getter())
+            .try_for_each(|block| fluvial_blocks::files::write(self.directory(), &block));
+        written.map_err(|source| failed("write block", self.directory(), source))
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent> {
@@ -199,8 +221,9 @@ impl BlockStore {
         let mut recent = self.recent();
         recent.written = 0;
         let unused = recent.transient.extract_if(|hash, written| *written + SUPERSEDED < now && !needed.contains(hash));
+        let unused: Vec<BlockHash> = unused.map(|(hash, _)| hash).collect();
         // A block that cannot be deleted is left to the daily garbage collection, which reports the error.
-        unused.filter(|(hash, _)| fs::remove_file(self.file(hash)).is_ok()).count()
+        self.database.remove(&unused, clock::for_records()).unwrap_or_default()
     }
 
     /// Deletes the blocks that no version of `roots` has and that were not used for `unused_for`. Returns their number.
@@ -208,56 +231,43 @@ impl BlockStore {
     /// # Errors
     /// When a directory cannot be read or a file cannot be deleted.
     pub fn collect_garbage(&self, roots: &[Root], unused_for: Duration) -> Result<usize, TransferError> {
-        let listings = fs::read_dir(self.directory.join(SCANS)).into_iter().flatten().flatten();
+        let listings = fs::read_dir(self.directory().join(SCANS)).into_iter().flatten().flatten();
         for file in listings.map(|entry| entry.path()).filter(|file| is_older(file, SCAN_LIFETIME)) {
             fs::remove_file(&file).map_err(|source| failed("delete old listing", &file, source))?;
         }
         self.reachable(roots, Instant::now(), |hash| self.get_and_keep(hash));
-        let sweep = |directory: &Path| -> io::Result<usize> {
-            let mut deleted = 0;
-            for entry in fs::read_dir(directory)? {
-                let file = entry?.path();
-                let _deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
-                if file.is_file() && is_older(&file, unused_for + TOUCH_INTERVAL) {
-                    fs::remove_file(file)?;
-                    deleted += 1;
-                }
-            }
-            Ok(deleted)
+        let unused_since = clock::for_deletions() - unused_for - TOUCH_INTERVAL;
+        let mut unused = Vec::new();
+        let found = self.database.for_each(|hash, used| unused.extend((used <= unused_since).then_some(hash)));
+        let remove = |hashes: &[BlockHash]| {
+            let _deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
+            self.database.remove(hashes, unused_since)
         };
-        let fan_out = (0..=u8::MAX).map(|byte| self.directory.join(format!("{byte:02x}"))).filter(|it| it.is_dir());
-        // The top directory has the files of interrupted writes.
-        let directories = fan_out.chain([self.directory.clone()]);
-        directories.map(|it| sweep(&it).map_err(|source| failed("delete unused blocks", &it, source))).sum()
+        let removed = found.and_then(|()| unused.chunks(DELETED_AT_ONCE).map(remove).sum());
+        removed.map_err(|source| failed("delete unused blocks", self.directory(), source))
     }
 
-    /// Stores a block under its hash and returns it.
+    /// Stores a block under its hash and returns it. Many blocks are stored much faster [in batches](Self::in_batches).
     ///
     /// # Errors
     /// When it is too large or cannot be written.
     pub fn put(&self, bytes: &[u8]) -> Result<BlockHash, TransferError> {
-        let hash = BlockHash::of(bytes);
-        let file = self.file(&hash);
-        if bytes.len() > MAX_BLOCK_BYTES {
-            let source = io::Error::new(io::ErrorKind::InvalidInput, "the block is larger than 256 KiB");
-            return Err(failed("write block", &file, source));
-        }
-        // Writing again also repairs a corrupt block.
-        if self.get_and_keep(&hash).is_none() {
-            self.write(&file, bytes).map_err(|source| failed("write block", &file, source))?;
-        }
-        Ok(hash)
+        self.put_all(&[bytes]).map(|()| BlockHash::of(bytes))
     }
 
-    fn write(&self, file: &Path, bytes: &[u8]) -> io::Result<()> {
-        let directory = file.parent().unwrap_or(&self.directory);
-        fs::create_dir_all(directory)?;
-        let unfinished = self.directory.join(format!("unfinished-{:032x}", rand::random::<u128>()));
-        let mut out = fs::File::create(&unfinished)?;
-        out.write_all(bytes)?;
-        out.sync_data()?;
-        fs::rename(&unfinished, file)?;
-        fs::File::open(directory)?.sync_all()
+    /// Stores blocks in one transaction.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn put_all(&self, blocks: &[impl AsRef<[u8]>]) -> Result<(), TransferError> {
+        let failed = |source| failed("write block", self.directory(), source);
+        if blocks.iter().any(|block| block.as_ref().len() > MAX_BLOCK_BYTES) {
+            return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, "the block is larger than 256 KiB")));
+        }
+        // Writing again also repairs a corrupt block.
+        let new: Vec<_> =
+            blocks.iter().filter(|block| self.get_and_keep(&BlockHash::of(block.as_ref())).is_none()).collect();
+        self.database.put(&new, "").map_err(failed)
     }
 
     /// A block lookup closure for manifest readers. Corrupt blocks are treated as missing.
@@ -295,7 +305,7 @@ fn visit(roots: &[Root], get: impl Fn(&BlockHash) -> Option<Bytes>) -> Visited {
 
 fn is_older(file: &Path, age: Duration) -> bool {
     let modified = fs::metadata(file).and_then(|metadata| metadata.modified());
-    modified.is_ok_and(|modified| modified.elapsed().is_ok_and(|elapsed| elapsed > age))
+    modified.is_ok_and(|modified| clock::for_deletions().duration_since(modified).is_ok_and(|elapsed| elapsed > age))
 }
 
 fn failed(op: &'static str, file: &Path, source: io::Error) -> TransferError {
@@ -304,23 +314,24 @@ fn failed(op: &'static str, file: &Path, source: io::Error) -> TransferError {
 
 #[cfg(test)]
 mod tests {
+    use std::time::SystemTime;
+
     use fluvial_base::manifest::{Entry, File, RelativePath, TreeBuilder, walk};
 
     use super::*;
 
     #[test]
-    fn blocks_round_trip_and_corruption_is_detected() {
+    fn a_process_of_an_earlier_release_gets_files_until_they_are_taken_over() {
         let directory = tempfile::tempdir().unwrap();
         let store = BlockStore::open(directory.path()).unwrap();
-        let hash = store.put(b"block").unwrap();
-        assert!(store.has(&hash));
-        assert_eq!(store.get(&hash).unwrap().unwrap(), Bytes::from_static(b"block"));
-        assert_eq!(store.get(&BlockHash::of(b"other")).unwrap(), None);
-        fs::write(store.file(&hash), b"blick").unwrap();
-        assert!(store.get(&hash).is_err());
-        assert_eq!(store.getter()(&hash), None);
-        store.put(b"block").unwrap();
-        assert!(store.getter()(&hash).is_some(), "storing a block again repairs it");
+        let root = TreeBuilder::new(|_, bytes: Vec<u8>| store.put(&bytes).map(drop)).finish().unwrap().root;
+        let name = root.block().to_string();
+        let file = directory.path().join(&name[..2]).join(&name[2..]);
+        assert!(!file.exists());
+        BlockStore::open_for_reading(directory.path()).unwrap().write_files(&[root]).unwrap();
+        assert_eq!(store.get(&root.block()).unwrap().unwrap(), fs::read(&file).unwrap());
+        assert_eq!(store.take_over().unwrap(), 1);
+        assert!(!file.exists() && store.has(&root.block()));
     }
 
     #[test]
@@ -339,7 +350,7 @@ mod tests {
         assert_eq!(store.collect_superseded(&[assigned], Instant::now() + 2 * SUPERSEDED), 2);
         assert_eq!(versions.map(|root| store.is_whole(root)), [false, true, true, true]);
         assert_eq!(store.patch(superseded, &[]), None);
-        fs::remove_file(store.file(&root.block())).unwrap();
+        store.database.remove(&[root.block()], SystemTime::now()).unwrap();
         assert_eq!(store.renew_holds(vec![root]), [root]);
     }
 
@@ -358,10 +369,9 @@ mod tests {
         };
         let is_whole = |root| walk(root, store.getter()).all(|entry| entry.is_ok());
         let a_month_passes = || {
-            let directories = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
-            for file in directories.flat_map(|it| fs::read_dir(it).unwrap()) {
-                fs::File::open(file.unwrap().path()).unwrap().set_modified(SystemTime::now() - 4 * WEEK).unwrap();
-            }
+            let mut all = Vec::new();
+            store.database.for_each(|hash, _| all.push(hash)).unwrap();
+            store.database.touch(&all, SystemTime::now() - 4 * WEEK).unwrap();
         };
         let (old, current) = (version(&["old/a", "shared/b"]), version(&["new/c", "shared/b"]));
         let scanned_again = version(&["d/e"]);

@@ -146,7 +146,7 @@ impl Entry<'_> {
         let (_, data) = self.backend.fetch(&path, MAX_OBJECT_BYTES).await?;
         blocking(move || {
             let object = Object::decode(&data).map_err(|why| format!("{path} {why}"));
-            object.iter().flat_map(|object| &object.blocks).try_for_each(|block| blocks.put(block).map(drop))?;
+            object.iter().try_for_each(|object| blocks.put_all(&object.blocks))?;
             Ok(object)
         })
         .await

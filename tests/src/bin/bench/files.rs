@@ -25,7 +25,6 @@ use fluvial_raft::Store as _;
 use fluvial_tests::connection::{Call, Connection, Protocol};
 use fluvial_tests::federation::{DEADLINE, Process, stdout_of};
 use fluvial_tests::wait::wait_for;
-use futures::{StreamExt as _, TryStreamExt as _};
 use http::Method;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -83,8 +82,7 @@ pub(crate) async fn manifest(blocks: &Blocks, files: std::ops::Range<usize>, str
         builder.push(&directory.join(&name(file))?, Entry::File(entry))?;
     }
     let built = builder.finish()?;
-    let puts = futures::stream::iter(made).map(|(hash, block)| blocks.put(hash, block.into()));
-    puts.buffer_unordered(64).try_collect::<Vec<_>>().await?;
+    blocks.put(made.into_iter().map(|(_, block)| block.into()).collect(), String::new()).await?;
     let totals = Totals { files: built.totals.files, directories: built.totals.dirs, bytes: built.totals.bytes };
     Ok(Version { root: built.root.to_string(), totals, digested: true })
 }

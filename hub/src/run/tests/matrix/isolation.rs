@@ -236,7 +236,11 @@ async fn block_is_readable_only_by_hash_and_cannot_be_replaced() {
     let mut beta = AgentServiceClient::new(hub.channel(Some(&cluster("beta"))));
     let data = Bytes::from_static(b"a block of alpha's");
     let hash = BlockHash::of(&data);
-    let block = |data: &Bytes| v1::Block { hash: Bytes::copy_from_slice(hash.as_bytes()), data: data.clone() };
+    let block = |data: &Bytes| v1::Block {
+        hash: Bytes::copy_from_slice(hash.as_bytes()),
+        data: data.clone(),
+        ..Default::default()
+    };
     alpha.put_blocks(futures::stream::iter([block(&data)])).await.unwrap();
     // A push does not reveal whether the block already existed.
     let again = beta.put_blocks(futures::stream::iter([block(&data)])).await.unwrap().into_inner();
@@ -244,14 +248,23 @@ async fn block_is_readable_only_by_hash_and_cannot_be_replaced() {
     let forged = beta.put_blocks(futures::stream::iter([block(&Bytes::from_static(b"of beta's"))])).await;
     assert_eq!(forged.unwrap_err().code(), Code::InvalidArgument);
     for part in [&hash.as_bytes()[..31], &[], &[0; 33]] {
-        let refused = beta.get_block(v1::BlockRequest { hash: Bytes::copy_from_slice(part) }).await.unwrap_err();
+        let refused = beta
+            .get_block(v1::BlockRequest { hash: Bytes::copy_from_slice(part), ..Default::default() })
+            .await
+            .unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
     }
     let mut near = *hash.as_bytes();
     near[31] ^= 1;
-    let refused = beta.get_block(v1::BlockRequest { hash: Bytes::copy_from_slice(&near) }).await.unwrap_err();
+    let refused = beta
+        .get_block(v1::BlockRequest { hash: Bytes::copy_from_slice(&near), ..Default::default() })
+        .await
+        .unwrap_err();
     assert_eq!(refused.code(), Code::NotFound);
-    let kept = alpha.get_block(v1::BlockRequest { hash: Bytes::copy_from_slice(hash.as_bytes()) }).await.unwrap();
+    let kept = alpha
+        .get_block(v1::BlockRequest { hash: Bytes::copy_from_slice(hash.as_bytes()), ..Default::default() })
+        .await
+        .unwrap();
     assert_eq!(kept.into_inner().data, data);
     hub.hub.shutdown().await;
 }

@@ -1,0 +1,72 @@
+//! The layout of earlier releases: a file for each block, in 256 directories that are named after its hash's first byte.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use fluvial_base::manifest::BlockHash;
+
+use crate::batch::Batch;
+
+fn path(directory: &Path, hash: &BlockHash) -> PathBuf {
+    let name = hash.to_string();
+    let (first, rest) = name.split_at(2);
+    directory.join(first).join(rest)
+}
+
+/// The block in a file; `None` if it is missing or damaged.
+pub(crate) fn read(directory: &Path, hash: &BlockHash) -> io::Result<Option<Vec<u8>>> {
+    match fs::read(path(directory, hash)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        data => Ok(Some(data?).filter(|data| BlockHash::of(data) == *hash)),
+    }
+}
+
+/// Writes a block as a file, for a running process of an earlier release. It is not synced, because a power failure
+/// ends that process too.
+///
+/// # Errors
+/// If the disk fails.
+pub fn write(directory: &Path, block: &[u8]) -> io::Result<()> {
+    let hash = BlockHash::of(block);
+    if read(directory, &hash)?.is_some() {
+        return Ok(());
+    }
+    let path = path(directory, &hash);
+    fs::create_dir_all(path.parent().unwrap_or(directory))?;
+    let unfinished = path.with_extension(format!("{:?}", std::thread::current().id()));
+    fs::write(&unfinished, block)?;
+    fs::rename(unfinished, path)
+}
+
+/// Passes all intact blocks to `put`, and removes each file once `put` has returned. Returns the number of files.
+pub(crate) fn move_all(directory: &Path, put: &dyn Fn(&[Vec<u8>]) -> io::Result<()>) -> io::Result<usize> {
+    let mut moved = 0;
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with("unfinished-") {
+            fs::remove_file(entry.path())?;
+        }
+        if name.len() != 2 || u8::from_str_radix(&name, 16).is_err() {
+            continue;
+        }
+        let (mut batch, mut files) = (Batch::default(), Vec::new());
+        let mut commit = |blocks: &[Vec<u8>], files: &mut Vec<PathBuf>| {
+            put(blocks)?;
+            moved += files.len();
+            files.drain(..).try_for_each(fs::remove_file)
+        };
+        for file in fs::read_dir(entry.path())? {
+            let file = file?;
+            files.push(file.path());
+            // A file with another name is left from an interrupted write.
+            let Ok(hash) = format!("{name}{}", file.file_name().display()).parse() else { continue };
+            if let Some(full) = read(directory, &hash)?.and_then(|block| batch.push(block)) {
+                commit(&full, &mut files)?;
+            }
+        }
+        commit(&batch.blocks, &mut files)?;
+        fs::remove_dir(entry.path())?;
+    }
+    Ok(moved)
+}

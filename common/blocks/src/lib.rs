@@ -1,0 +1,293 @@
+//! The database in which a hub or an agent keeps manifest blocks. All functions do blocking I/O.
+//!
+//! [`table`] has the SQL, [`files`] reads the layout of earlier releases, and [`salvage`] reads a damaged database.
+//!
+//! Invariants: a block is returned only if it has the hash that was asked for, so damage can lose a block but never
+//! change one; a block is durable when [`BlockDatabase::put`] returns; nothing is created before the first write.
+
+mod batch;
+pub mod files;
+mod salvage;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use fluvial_base::manifest::BlockHash;
+use fluvial_runtime::clock;
+use rusqlite::{Connection, ErrorCode, OpenFlags};
+
+use crate::batch::BATCH_BLOCKS;
+pub use crate::batch::Batch;
+use crate::salvage::is_damage;
+pub use crate::table::Stored;
+
+/// The database's name in its directory.
+pub const FILE: &str = "blocks.db";
+/// A damaged database has the first name until its blocks have been copied, and the second afterwards.
+const DAMAGED: &str = "damaged.db";
+const SALVAGED: &str = "salvaged.db";
+const MOST_IDLE_READERS: usize = 4;
+const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Who else uses a database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// No other process, so that no file is memory-mapped.
+    Exclusive,
+    /// This process writes, and others may read.
+    Shared,
+    /// Another process writes and repairs.
+    Reader,
+}
+
+/// A connection, and the inode of the file that it has opened. A repair replaces the file.
+#[derive(Debug)]
+struct Opened {
+    connection: Connection,
+    inode: u64,
+}
+
+#[derive(Debug)]
+pub struct BlockDatabase {
+    directory: PathBuf,
+    access: Access,
+    /// A repair holds this exclusively, so that nobody takes the blocks that it has yet to copy for lost.
+    repairing: RwLock<()>,
+    readers: Mutex<Vec<Opened>>,
+    writer: Mutex<Option<Opened>>,
+    damage: AtomicU64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl BlockDatabase {
+    /// Opens the database in `directory`, and creates the directory.
+    ///
+    /// # Errors
+    /// If the directory cannot be created.
+    pub fn open(directory: &Path, access: Access) -> io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        let (repairing, readers, writer, damage) = Default::default();
+        Ok(Self { directory: directory.to_owned(), access, repairing, readers, writer, damage })
+    }
+
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// How often damage has been found. Whoever remembers which blocks exist must forget that when this changes.
+    #[must_use]
+    pub fn damage_count(&self) -> u64 {
+        self.damage.load(Ordering::Relaxed)
+    }
+
+    /// The block with this hash; `None` if it is missing or damaged.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn get(&self, hash: &BlockHash) -> io::Result<Option<Stored>> {
+        let find = || self.read(|connection| table::find(connection, hash));
+        let found = find()?;
+        if found.block.is_some() {
+            return Ok(found.block);
+        }
+        if found.is_damaged {
+            tracing::warn!(block = %hash, "a manifest block in {} is damaged", self.directory.join(FILE).display());
+            self.damage.fetch_add(1, Ordering::Relaxed);
+        }
+        match files::read(&self.directory, hash)? {
+            Some(data) => Ok(Some(Stored { data, used: clock::for_records() })),
+            // The file may have been taken over meanwhile.
+            None => Ok(find()?.block),
+        }
+    }
+
+    /// Stores blocks in one transaction, and touches those that exist. The new ones count towards the bytes of `owner`.
+    ///
+    /// # Errors
+    /// If the disk fails, with [`io::ErrorKind::StorageFull`] if it is full.
+    pub fn put(&self, blocks: &[impl AsRef<[u8]>], owner: &str) -> io::Result<()> {
+        let blocks: Vec<&[u8]> = blocks.iter().map(AsRef::as_ref).collect();
+        if blocks.is_empty() {
+            return Ok(());
+        }
+        self.write(&|connection| table::put(connection, &blocks, owner, clock::for_records()))
+    }
+
+    /// Records that these blocks, as far as they exist, were used at `time`.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn touch(&self, hashes: &[BlockHash], time: SystemTime) -> io::Result<()> {
+        self.write(&|connection| table::touch(connection, hashes, time))
+    }
+
+    /// Visits each block with the time of its last use. A damaged block shows up under the hash of what it has become.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn for_each(&self, mut visit: impl FnMut(BlockHash, SystemTime)) -> io::Result<()> {
+        let mut after = 0;
+        loop {
+            let page = self.read(|connection| table::page(connection, after))?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after = last.0;
+            page.into_iter().for_each(|(_, hash, used)| visit(hash, used));
+        }
+    }
+
+    /// Removes those of the blocks that were last used no later than `unused_since`, and gives their space back to the
+    /// file system. Returns their number.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn remove(&self, hashes: &[BlockHash], unused_since: SystemTime) -> io::Result<usize> {
+        let remove = |hashes| self.write(&|connection| table::remove(connection, hashes, unused_since));
+        hashes.chunks(BATCH_BLOCKS).map(remove).sum()
+    }
+
+    /// About how much space the blocks take that `owner` was the first to put.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn bytes_of(&self, owner: &str) -> io::Result<u64> {
+        self.read(|connection| table::bytes_of(connection, owner))
+    }
+
+    /// Moves the blocks that an earlier release has left in files into the database, and finishes a repair that was
+    /// interrupted. Returns the number of files. An interruption loses nothing.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn take_over(&self) -> io::Result<usize> {
+        if self.directory.join(DAMAGED).exists() {
+            let _alone = self.repairing.write().unwrap_or_else(PoisonError::into_inner);
+            self.salvage()?;
+        }
+        files::move_all(&self.directory, &|blocks| self.put(blocks, ""))
+    }
+
+    fn inode(&self) -> Option<u64> {
+        fs::metadata(self.directory.join(FILE)).ok().map(|file| file.ino())
+    }
+
+    fn connect(&self, name: &str, flags: OpenFlags) -> rusqlite::Result<Connection> {
+        let vfs = if self.access == Access::Exclusive { "unix-excl" } else { "unix" };
+        let flags = flags | OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let connection = Connection::open_with_flags_and_vfs(self.directory.join(name), flags, vfs)?;
+        connection.busy_timeout(BUSY_TIMEOUT)?;
+        Ok(connection)
+    }
+
+    fn read<T: Default>(&self, work: impl Fn(&Connection) -> rusqlite::Result<T>) -> io::Result<T> {
+        self.repairing_damage(&|| {
+            let Some(inode) = self.inode() else { return Ok(T::default()) };
+            let idle = lock(&self.readers).pop().filter(|opened| opened.inode == inode);
+            let opened = match idle {
+                Some(opened) => opened,
+                None => {
+                    let connection = self.connect(FILE, OpenFlags::empty())?;
+                    if table::is_new(&connection)? {
+                        return Ok(T::default());
+                    }
+                    Opened { connection, inode }
+                }
+            };
+            let result = work(&opened.connection)?;
+            let mut readers = lock(&self.readers);
+            if readers.len() < MOST_IDLE_READERS {
+                readers.push(opened);
+            }
+            Ok(result)
+        })
+    }
+
+    fn write<T>(&self, work: &dyn Fn(&mut Connection) -> rusqlite::Result<T>) -> io::Result<T> {
+        self.repairing_damage(&|| self.try_write(work))
+    }
+
+    fn try_write<T>(&self, work: &dyn Fn(&mut Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+        let mut writer = lock(&self.writer);
+        let opened = match writer.take().filter(|opened| Some(opened.inode) == self.inode()) {
+            Some(opened) => opened,
+            None => {
+                // Opening fails, and says why, if the directory is gone and cannot be made again.
+                let _ = fs::create_dir_all(&self.directory);
+                let connection = self.connect(FILE, OpenFlags::SQLITE_OPEN_CREATE)?;
+                table::prepare(&connection)?;
+                Opened { connection, inode: self.inode().unwrap_or_default() }
+            }
+        };
+        work(&mut writer.insert(opened).connection)
+    }
+
+    /// Runs `work`. If it finds the database damaged, replaces that with what can be salvaged, and runs `work` again.
+    fn repairing_damage<T>(&self, work: &dyn Fn() -> rusqlite::Result<T>) -> io::Result<T> {
+        let attempt = || {
+            let _no_repair = self.repairing.read().unwrap_or_else(PoisonError::into_inner);
+            (self.inode(), work())
+        };
+        let (inode, error) = match attempt() {
+            (inode, Err(error)) if is_damage(&error) && self.access != Access::Reader => (inode, error),
+            (_, result) => return result.map_err(|error| self.failure(&error)),
+        };
+        let alone = self.repairing.write().unwrap_or_else(PoisonError::into_inner);
+        // Another thread may have been first.
+        if self.inode() == inode {
+            tracing::warn!(%error, "{} is damaged and will be rebuilt", self.directory.join(FILE).display());
+            self.damage.fetch_add(1, Ordering::Relaxed);
+            lock(&self.readers).clear();
+            *lock(&self.writer) = None;
+            self.rename(FILE, DAMAGED)?;
+            self.salvage()?;
+        }
+        drop(alone);
+        attempt().1.map_err(|error| self.failure(&error))
+    }
+
+    /// Renames a closed database with its write-ahead log.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let path = |name: &str, suffix: &str| self.directory.join(format!("{name}{suffix}"));
+        let if_present = |result: io::Result<()>| match result {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        };
+        if_present(fs::remove_file(path(to, "-wal")))?;
+        if_present(fs::remove_file(path(from, "-shm")))?;
+        if_present(fs::rename(path(from, "-wal"), path(to, "-wal")))?;
+        fs::rename(path(from, ""), path(to, ""))
+    }
+
+    /// Copies the readable blocks of the damaged database. Its file is kept, since other tools may recover more.
+    fn salvage(&self) -> io::Result<()> {
+        let put = |blocks: &[Vec<u8>]| {
+            let blocks: Vec<&[u8]> = blocks.iter().map(Vec::as_slice).collect();
+            self.try_write(&|connection| table::put(connection, &blocks, "", clock::for_records()))
+        };
+        let copied = self.connect(DAMAGED, OpenFlags::empty()).and_then(|damaged| salvage::copy(&damaged, &put));
+        let blocks = copied.map_err(|error| self.failure(&error))?;
+        self.rename(DAMAGED, SALVAGED)?;
+        tracing::warn!(
+            blocks,
+            "salvaged manifest blocks; lost ones are fetched or scanned again, and you may then delete {}",
+            self.directory.join(SALVAGED).display()
+        );
+        Ok(())
+    }
+
+    fn failure(&self, error: &rusqlite::Error) -> io::Error {
+        let is_full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
+        let kind = if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+        io::Error::new(kind, format!("{}: {error}", self.directory.join(FILE).display()))
+    }
+}

@@ -1,0 +1,53 @@
+//! Reads what is left of a damaged database.
+
+use rusqlite::{Connection, Result};
+
+use crate::batch::Batch;
+use crate::table;
+
+/// After this many rows in succession that cannot be read, the distance to the next try doubles.
+const TRIES_PER_DISTANCE: u32 = 256;
+
+/// Whether an error means damage. The statements are fixed, so an error in one means that the schema is damaged.
+pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
+    use rusqlite::ErrorCode::{ConstraintViolation, DatabaseCorrupt, NotADatabase, Unknown};
+    error
+        .sqlite_error_code()
+        .is_none_or(|code| matches!(code, DatabaseCorrupt | NotADatabase | Unknown | ConstraintViolation))
+}
+
+/// Passes each block that can still be read to `put`, and returns their number.
+pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>) -> Result<usize> {
+    // SQLite then tolerates a file that is shorter than its header says, and errors in the schema of other tables.
+    let _ = damaged.execute_batch("PRAGMA writable_schema = ON");
+    let (mut batch, mut count) = (Batch::default(), 0);
+    let (mut after, mut failures) = (0_i64, 0);
+    loop {
+        match next_row(damaged, after) {
+            Ok(None) => break,
+            Ok(Some((id, block))) => {
+                // A damaged id must neither repeat rows for ever nor skip all the rest.
+                after = id.clamp(after + 1, after.saturating_add(1 << 20));
+                failures = 0;
+                count += usize::from(id == after);
+                batch.push(block).map_or(Ok(()), |full| put(&full))?;
+            }
+            Err(error) if is_damage(&error) => {
+                after += 1 << (failures / TRIES_PER_DISTANCE);
+                failures += 1;
+            }
+            Err(error) => return Err(error),
+        }
+        if after > 1 << 36 {
+            break;
+        }
+    }
+    put(&batch.blocks).map(|()| count)
+}
+
+fn next_row(damaged: &Connection, after: i64) -> Result<Option<(i64, Vec<u8>)>> {
+    let mut statement =
+        damaged.prepare_cached("SELECT rowid, data FROM blocks WHERE rowid > ? ORDER BY rowid LIMIT 1")?;
+    let mut rows = statement.query([after])?;
+    rows.next()?.map(|row| Ok((row.get(0)?, table::data(row, 1)?.to_vec()))).transpose()
+}

@@ -1,0 +1,165 @@
+//! The tables of a block database.
+//!
+//! A row is found by the first eight bytes of its block's hash, and then by hashing its data. Whole hashes in the rows
+//! and in the index would take more space than the blocks of small directories do.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use fluvial_base::manifest::BlockHash;
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, OptionalExtension as _, Result, Row, Transaction, TransactionBehavior, params};
+
+/// A block, and when it was last put or touched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stored {
+    pub data: Vec<u8>,
+    pub used: SystemTime,
+}
+
+const SCHEMA: &str = "
+    BEGIN IMMEDIATE;
+    CREATE TABLE IF NOT EXISTS blocks (id INTEGER PRIMARY KEY, prefix INTEGER, used INTEGER, owner INTEGER, data BLOB);
+    CREATE INDEX IF NOT EXISTS by_prefix ON blocks (prefix);
+    CREATE TABLE IF NOT EXISTS owners (id INTEGER PRIMARY KEY, name TEXT UNIQUE, bytes INTEGER);
+    COMMIT;
+";
+/// What a row and its index entry take besides the block.
+const ROW_BYTES: i64 = 48;
+const PAGE_ROWS: i64 = 1000;
+
+/// Sets a connection up for writing, and creates the tables.
+pub(crate) fn prepare(connection: &Connection) -> Result<()> {
+    if is_new(connection)? {
+        connection.execute_batch("PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL")?;
+        connection.execute_batch(SCHEMA)?;
+    }
+    connection.execute_batch("PRAGMA journal_size_limit = 4194304; PRAGMA cache_size = -16384")
+}
+
+/// Whether the tables are yet to be created.
+pub(crate) fn is_new(connection: &Connection) -> Result<bool> {
+    connection.query_row("SELECT count(*) = 0 FROM sqlite_schema", [], |row| row.get(0))
+}
+
+fn prefix(hash: &BlockHash) -> i64 {
+    i64::from_be_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default())
+}
+
+fn millis(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// The time in a column. Damage can give a value any type.
+fn time(value: ValueRef<'_>) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(value.as_i64().unwrap_or_default().try_into().unwrap_or_default())
+}
+
+pub(crate) fn data<'a>(row: &'a Row<'_>, column: usize) -> Result<&'a [u8]> {
+    Ok(row.get_ref(column)?.as_bytes().unwrap_or_default())
+}
+
+#[derive(Default)]
+pub(crate) struct Found {
+    pub block: Option<Stored>,
+    id: i64,
+    /// Whether a row has the hash's prefix, and data that does not.
+    pub is_damaged: bool,
+}
+
+pub(crate) fn find(connection: &Connection, hash: &BlockHash) -> Result<Found> {
+    let mut statement = connection.prepare_cached("SELECT id, used, data FROM blocks WHERE prefix = ?")?;
+    let mut rows = statement.query([prefix(hash)])?;
+    let mut is_damaged = false;
+    while let Some(row) = rows.next()? {
+        let data = data(row, 2)?;
+        let actual = BlockHash::of(data);
+        if actual == *hash {
+            let block = Stored { data: data.to_vec(), used: time(row.get_ref(1)?) };
+            return Ok(Found { block: Some(block), id: row.get(0)?, is_damaged });
+        }
+        is_damaged |= prefix(&actual) != prefix(hash);
+    }
+    Ok(Found { is_damaged, ..Found::default() })
+}
+
+/// Begins a transaction. One that is not durable may be lost in a power failure, but leaves the database intact.
+fn begin(connection: &mut Connection, is_durable: bool) -> Result<Transaction<'_>> {
+    connection.pragma_update(None, "synchronous", if is_durable { "FULL" } else { "NORMAL" })?;
+    connection.transaction_with_behavior(TransactionBehavior::Immediate)
+}
+
+fn set_used(connection: &Connection, id: i64, time: SystemTime) -> Result<()> {
+    connection.prepare_cached("UPDATE blocks SET used = ? WHERE id = ?")?.execute([millis(time), id]).map(drop)
+}
+
+fn count_bytes(connection: &Connection, owner: i64, bytes: i64) -> Result<()> {
+    connection.prepare_cached("UPDATE owners SET bytes = bytes + ? WHERE id = ?")?.execute([bytes, owner]).map(drop)
+}
+
+fn row_bytes(data: &[u8]) -> i64 {
+    i64::try_from(data.len()).unwrap_or_default() + ROW_BYTES
+}
+
+pub(crate) fn put(connection: &mut Connection, blocks: &[&[u8]], owner: &str, now: SystemTime) -> Result<()> {
+    let transaction = begin(connection, true)?;
+    transaction.execute("INSERT OR IGNORE INTO owners (name, bytes) VALUES (?, 0)", [owner])?;
+    let owner: i64 = transaction.query_row("SELECT id FROM owners WHERE name = ?", [owner], |row| row.get(0))?;
+    let mut added = 0;
+    for block in blocks {
+        let hash = BlockHash::of(block);
+        let found = find(&transaction, &hash)?;
+        if found.block.is_some() {
+            set_used(&transaction, found.id, now)?;
+            continue;
+        }
+        if found.is_damaged {
+            transaction.execute("DELETE FROM blocks WHERE prefix = ?", [prefix(&hash)])?;
+        }
+        let mut insert =
+            transaction.prepare_cached("INSERT INTO blocks (prefix, used, owner, data) VALUES (?, ?, ?, ?)")?;
+        insert.execute(params![prefix(&hash), millis(now), owner, block])?;
+        added += row_bytes(block);
+    }
+    count_bytes(&transaction, owner, added)?;
+    transaction.commit()
+}
+
+pub(crate) fn touch(connection: &mut Connection, hashes: &[BlockHash], time: SystemTime) -> Result<()> {
+    let transaction = begin(connection, false)?;
+    for hash in hashes {
+        let mut update = transaction.prepare_cached("UPDATE blocks SET used = ? WHERE prefix = ?")?;
+        update.execute([millis(time), prefix(hash)])?;
+    }
+    transaction.commit()
+}
+
+/// The ids, hashes and times of use of some rows after the row `after`.
+pub(crate) fn page(connection: &Connection, after: i64) -> Result<Vec<(i64, BlockHash, SystemTime)>> {
+    let mut statement =
+        connection.prepare_cached("SELECT id, used, data FROM blocks WHERE id > ? ORDER BY id LIMIT ?")?;
+    let row = |row: &Row<'_>| Ok((row.get(0)?, BlockHash::of(data(row, 2)?), time(row.get_ref(1)?)));
+    statement.query_map([after, PAGE_ROWS], row)?.filter(|row| !row.as_ref().is_ok_and(|row| row.0 <= after)).collect()
+}
+
+pub(crate) fn remove(connection: &mut Connection, hashes: &[BlockHash], unused_since: SystemTime) -> Result<usize> {
+    let transaction = begin(connection, false)?;
+    let mut removed = 0;
+    for hash in hashes {
+        let found = find(&transaction, hash)?;
+        let Some(block) = found.block.filter(|block| block.used <= unused_since) else { continue };
+        let mut delete = transaction.prepare_cached("DELETE FROM blocks WHERE id = ? RETURNING owner")?;
+        let owner = delete.query_row([found.id], |row| row.get(0))?;
+        count_bytes(&transaction, owner, -row_bytes(&block.data))?;
+        removed += 1;
+    }
+    // The statement frees one page at each step.
+    transaction.prepare("PRAGMA incremental_vacuum")?.query_map([], |_| Ok(()))?.collect::<Result<()>>()?;
+    transaction.commit()?;
+    connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |_| Ok(()))?;
+    Ok(removed)
+}
+
+pub(crate) fn bytes_of(connection: &Connection, owner: &str) -> Result<u64> {
+    let bytes = connection.query_row("SELECT bytes FROM owners WHERE name = ?", [owner], |row| row.get::<_, i64>(0));
+    Ok(bytes.optional()?.unwrap_or_default().try_into().unwrap_or_default())
+}

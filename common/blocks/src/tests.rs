@@ -1,0 +1,109 @@
+//! Storing, removing, taking over and salvaging blocks.
+
+use super::*;
+
+fn blocks(count: usize) -> Vec<Vec<u8>> {
+    (0..count).map(|number| format!("block {number} ").repeat(1 + number % 30).into_bytes()).collect()
+}
+
+fn hashes(blocks: &[Vec<u8>]) -> Vec<BlockHash> {
+    blocks.iter().map(|block| BlockHash::of(block)).collect()
+}
+
+/// How many of the blocks the database has. Any that it returns must be right.
+fn present(database: &BlockDatabase, blocks: &[Vec<u8>]) -> usize {
+    let has = |block: &&Vec<u8>| {
+        database.get(&BlockHash::of(block)).unwrap().inspect(|found| assert_eq!(found.data, **block)).is_some()
+    };
+    blocks.iter().filter(has).count()
+}
+
+fn names(directory: &Path) -> Vec<String> {
+    let mut names: Vec<_> =
+        fs::read_dir(directory).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn blocks_count_for_their_first_owner_and_their_removal_frees_space() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = BlockDatabase::open(folder.path(), Access::Exclusive).unwrap();
+    let all = blocks(6000);
+    assert_eq!(present(&database, &all[..1]), 0);
+    assert!(names(folder.path()).is_empty());
+    database.put(&all, "a").unwrap();
+    database.put(&all[..10], "b").unwrap();
+    assert!(database.bytes_of("a").unwrap() > all.concat().len() as u64);
+    assert_eq!(database.bytes_of("b").unwrap(), 0);
+
+    let earlier = SystemTime::now() - Duration::from_secs(60);
+    database.touch(&hashes(&all[1..]), earlier).unwrap();
+    let mut unused = 0;
+    database.for_each(|_, used| unused += usize::from(used <= earlier)).unwrap();
+    assert_eq!(unused, all.len() - 1);
+    assert_eq!(database.remove(&hashes(&all), earlier).unwrap(), unused);
+    assert_eq!(present(&database, &all), 1);
+    assert!(database.bytes_of("a").unwrap() < 100);
+    assert!(fs::metadata(folder.path().join(FILE)).unwrap().len() < 50_000);
+}
+
+#[test]
+fn files_of_an_earlier_release_are_readable_before_during_and_after_their_takeover() {
+    let folder = tempfile::tempdir().unwrap();
+    let all = blocks(600);
+    all.iter().for_each(|block| files::write(folder.path(), block).unwrap());
+    let damaged = BlockHash::of(&all[0]).to_string();
+    fs::write(folder.path().join(&damaged[..2]).join(&damaged[2..]), "other").unwrap();
+    fs::write(folder.path().join(&damaged[..2]).join(".0123"), "half").unwrap();
+    fs::write(folder.path().join("unfinished-0123"), "half").unwrap();
+    fs::create_dir(folder.path().join("scans")).unwrap();
+    let database = BlockDatabase::open(folder.path(), Access::Shared).unwrap();
+    let reader = BlockDatabase::open(folder.path(), Access::Reader).unwrap();
+    assert_eq!(present(&reader, &all), 599);
+
+    let batches = std::cell::Cell::new(0);
+    let interrupted = |blocks: &[Vec<u8>]| {
+        if batches.replace(batches.get() + 1) == 50 {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            database.put(blocks, "")
+        }
+    };
+    files::move_all(folder.path(), &interrupted).unwrap_err();
+    assert_eq!(present(&reader, &all), 599);
+
+    assert!(database.take_over().unwrap() > 0);
+    assert_eq!(present(&reader, &all), 599);
+    assert_eq!(names(folder.path()), [FILE, "blocks.db-shm", "blocks.db-wal", "scans"]);
+}
+
+#[test]
+fn damage_anywhere_loses_at_most_some_blocks_and_they_can_be_put_again() {
+    let original = tempfile::tempdir().unwrap();
+    let all = blocks(200);
+    BlockDatabase::open(original.path(), Access::Exclusive).unwrap().put(&all, "a").unwrap();
+    let intact = fs::read(original.path().join(FILE)).unwrap();
+    let after = |bytes: &[u8]| {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(FILE), bytes).unwrap();
+        let database = BlockDatabase::open(folder.path(), Access::Exclusive).unwrap();
+        let left = present(&database, &all);
+        database.put(&all, "a").unwrap();
+        assert_eq!(present(&database, &all), all.len());
+        left
+    };
+    // The first byte of a page is its type, and the last ones belong to a row.
+    for page in 1..intact.len() / 4096 {
+        for offset in [0, 4000] {
+            let mut bytes = intact.clone();
+            bytes[page * 4096 + offset] ^= 1;
+            let left = after(&bytes);
+            // The third page is the root of the table of blocks.
+            assert!(left >= 150 || page == 2, "{left} blocks are left after a flip at {offset} of page {page}");
+        }
+    }
+    assert!(after(&intact[..intact.len() - 4096]) >= 150);
+    assert_eq!(after(&[]), 0);
+    assert_eq!(after(&intact[1..]), 0);
+}

@@ -1,0 +1,162 @@
+//! The blocks on this hub's disk, and which subtrees of them are complete. All functions here do blocking I/O.
+//!
+//! A block is *touched* whenever it is put or asked about. A sweep keeps recently touched blocks and everything below
+//! them, so only the top of a subtree needs to be touched.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use fluvial_blocks::BlockDatabase;
+use fluvial_model::manifest::BlockHash;
+use fluvial_runtime::clock;
+
+/// Lifetime of the cache of complete subtrees. If a block below a cached block is lost unnoticed, an agent sends it
+/// again after this time.
+const COMPLETE_CACHE_TTL: Duration = Duration::from_secs(3600);
+/// A subtree is cached if checking it took this many reads.
+const WORTH_CACHING: usize = 64;
+/// Capacity of the cache: 17 MiB, for about 30 million blocks.
+const COMPLETE_CACHE_CAPACITY: usize = 450_000;
+
+#[derive(Debug)]
+pub(super) struct Local {
+    pub database: BlockDatabase,
+    complete: Mutex<CompleteSubtrees>,
+    /// While a sweep runs: the blocks that have been touched since it last looked. It holds the lock while it deletes.
+    touched: Mutex<Option<Vec<BlockHash>>>,
+}
+
+/// Blocks whose entire subtree was found to be local after `since`.
+#[derive(Debug)]
+struct CompleteSubtrees {
+    since: Instant,
+    damage_count: u64,
+    blocks: HashSet<BlockHash>,
+}
+
+/// A block whose subtree is being checked.
+struct Frame {
+    hash: BlockHash,
+    unchecked: Vec<BlockHash>,
+    reads: usize,
+}
+
+impl Local {
+    pub fn new(database: BlockDatabase) -> Self {
+        let complete = CompleteSubtrees { since: Instant::now(), damage_count: 0, blocks: HashSet::new() };
+        Self { database, complete: Mutex::new(complete), touched: Mutex::default() }
+    }
+
+    pub fn get(&self, hash: &BlockHash) -> io::Result<Option<Bytes>> {
+        Ok(self.database.get(hash)?.map(|block| block.data.into()))
+    }
+
+    pub fn put(&self, blocks: &[Bytes], namespace: &str) -> io::Result<()> {
+        let mut touched = self.touched();
+        touched.iter_mut().for_each(|touched| touched.extend(blocks.iter().map(|block| BlockHash::of(block))));
+        self.database.put(blocks, namespace)
+    }
+
+    pub fn touch(&self, hashes: &[BlockHash]) -> io::Result<()> {
+        let mut touched = self.touched();
+        touched.iter_mut().for_each(|touched| touched.extend(hashes));
+        self.database.touch(hashes, clock::for_records())
+    }
+
+    pub fn touched(&self) -> MutexGuard<'_, Option<Vec<BlockHash>>> {
+        self.touched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn complete(&self) -> MutexGuard<'_, CompleteSubtrees> {
+        let mut complete = self.complete.lock().unwrap_or_else(PoisonError::into_inner);
+        let damage_count = self.database.damage_count();
+        if complete.since.elapsed() > COMPLETE_CACHE_TTL
+            || complete.blocks.len() > COMPLETE_CACHE_CAPACITY
+            || complete.damage_count != damage_count
+        {
+            *complete = CompleteSubtrees { since: Instant::now(), damage_count, blocks: HashSet::new() };
+        }
+        complete
+    }
+
+    pub fn is_known_complete(&self, hash: &BlockHash) -> bool {
+        self.complete().blocks.contains(hash)
+    }
+
+    pub fn forget_complete(&self, hashes: &[BlockHash]) {
+        let mut complete = self.complete();
+        for hash in hashes {
+            complete.blocks.remove(hash);
+        }
+    }
+
+    /// Whether a block's entire subtree is present. The answer is `false` once `is_late` says so, and the subtrees that
+    /// were found complete until then are not read again.
+    pub fn is_complete(&self, top: BlockHash, is_late: &dyn Fn() -> bool) -> io::Result<bool> {
+        let mut path = vec![Frame { hash: top, unchecked: vec![top], reads: 0 }];
+        while let Some(frame) = path.last_mut() {
+            let Some(hash) = frame.unchecked.pop() else {
+                let Frame { hash, mut reads, .. } = *frame;
+                path.pop();
+                if reads >= WORTH_CACHING {
+                    self.complete().blocks.insert(hash);
+                    reads = 1;
+                }
+                path.last_mut().into_iter().for_each(|parent| parent.reads += reads);
+                continue;
+            };
+            if self.is_known_complete(&hash) {
+                frame.reads += 1;
+                continue;
+            }
+            let Some(data) = self.get(&hash)?.filter(|_| !is_late()) else { return Ok(false) };
+            path.push(Frame { hash, unchecked: below(&data), reads: 1 });
+        }
+        Ok(true)
+    }
+}
+
+/// A block's children.
+pub(crate) fn below(data: &[u8]) -> Vec<BlockHash> {
+    fluvial_model::manifest::decode(data).map(|node| node.below()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "the children of a manifest block cannot be read");
+        Vec::new()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use fluvial_blocks::Access;
+    use fluvial_model::manifest::{Entry, File, RelativePath, TreeBuilder};
+
+    use super::*;
+
+    #[test]
+    fn a_large_manifest_is_confirmed_in_bounded_steps() {
+        let folder = tempfile::tempdir().unwrap();
+        let local = Local::new(BlockDatabase::open(folder.path(), Access::Exclusive).unwrap());
+        let mut blocks = Vec::new();
+        let mut builder = TreeBuilder::new(|_, data: Vec<u8>| {
+            blocks.push(Bytes::from(data));
+            Ok::<_, io::Error>(())
+        });
+        for size in 0..2000 {
+            let path = RelativePath::parse(&format!("{:02}/{size:04}/f", size / 100)).unwrap();
+            builder.push(&path, Entry::File(File { size, mtime_ns: 0, mode: 0o644, digest: None })).unwrap();
+        }
+        let root = builder.finish().unwrap().root.block();
+        let step = || {
+            let reads = Cell::new(0);
+            local.is_complete(root, &|| reads.replace(reads.get() + 1) >= 300).unwrap()
+        };
+        local.put(&blocks[1..], "team").unwrap();
+        assert!(!(0..20).any(|_| step()));
+        local.put(&blocks[..1], "team").unwrap();
+        assert!(step());
+    }
+}
