@@ -107,7 +107,9 @@ async fn open_parts(
     let opened =
         fluvial_runtime::spawn_blocking(move || disk::open(to_open, nodes)).await.map_err(|_| StartError::Ending)??;
 
-    let (link, cancel) = (HubLink::new(senders.channel.subscribe()), CancellationToken::new());
+    let uplink_state = senders.state.subscribe();
+    let is_refused = move || matches!(*uplink_state.borrow(), UplinkState::Revoked { .. });
+    let (link, cancel) = (HubLink::new(senders.channel.subscribe(), is_refused), CancellationToken::new());
     let (machine, sockets) = MachineParts::open(&config, &opened, engines, link.clone(), &cancel)?;
     let kubernetes = match &config.kubernetes {
         Some(platform) => {

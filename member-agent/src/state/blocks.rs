@@ -5,6 +5,8 @@
 //! blocks. Received blocks are verified against their hash.
 
 use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -70,19 +72,33 @@ impl From<Error> for tonic::Status {
 pub type Client = AgentServiceClient;
 
 /// The connection to the current hub.
-#[derive(Debug, Clone)]
-pub struct HubLink(watch::Receiver<Option<Channel>>);
+#[derive(Clone)]
+pub struct HubLink {
+    channel: watch::Receiver<Option<Channel>>,
+    is_refused: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl fmt::Debug for HubLink {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("HubLink").finish_non_exhaustive()
+    }
+}
 
 impl HubLink {
     /// Follows the channel that the uplink publishes.
     #[must_use]
-    pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
-        Self(channel)
+    pub fn new(channel: watch::Receiver<Option<Channel>>, is_refused: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { channel, is_refused: Arc::new(is_refused) }
+    }
+
+    /// Whether the hubs no longer accept this agent's certificate.
+    pub(crate) fn is_refused(&self) -> bool {
+        (self.is_refused)()
     }
 
     /// The connection, if there is one.
     pub(crate) fn channel(&self) -> Option<Channel> {
-        self.0.borrow().clone()
+        self.channel.borrow().clone()
     }
 
     /// Makes one call, if there is a connection.
@@ -94,7 +110,7 @@ impl HubLink {
         op: &'static str,
         call: impl AsyncFnOnce(Client) -> Result<T, tonic::Status>,
     ) -> Result<T, Error> {
-        let connected = self.0.borrow().clone();
+        let connected = self.channel.borrow().clone();
         let none =
             || Error::Hub { op, source: Box::new(tonic::Status::unavailable("there is no connection to any hub")) };
         bounded(op, call(Client::new(connected.ok_or_else(none)?))).await
@@ -102,7 +118,7 @@ impl HubLink {
 
     /// Waits for a connection; the caller bounds the wait by its own cancellation.
     async fn client(&self, op: &'static str) -> Result<Client, Error> {
-        let mut channel = self.0.clone();
+        let mut channel = self.channel.clone();
         let connected = channel.wait_for(Option::is_some).await.map_err(|_| Error::Ending { op })?;
         connected.clone().map(AgentServiceClient::new).ok_or(Error::Ending { op })
     }

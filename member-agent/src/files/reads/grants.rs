@@ -1,7 +1,8 @@
 //! Asks the hub what an access key may read, and remembers the answers briefly.
 //!
 //! Invariants: while a hub answers, a revoked right or a new version takes effect within [`CACHE_TTL`]; while no hub
-//! answers, an old answer is used for at most [`STALE`]; no answer is used after its key has expired.
+//! answers, an old answer is used for at most [`STALE`]; no answer is used after its key has expired, or
+//! once the hubs refuse this agent.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -126,6 +127,9 @@ impl Grants {
     }
 
     async fn grant(&self, request: [&str; 4]) -> Result<Arc<Grant>, ReadError> {
+        if self.link.is_refused() {
+            return Err(ReadError::Denied("the hubs no longer accept this cluster's agent, so it serves no reads".into()));
+        }
         let key = request_hash(request);
         let Ok(slot) = self.leases.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
         let mut slot = slot.lock().await;
