@@ -238,7 +238,24 @@ impl Authority {
         now: Timestamp,
         lifetime: Duration,
     ) -> Result<Leaf, Error> {
-        self.issue_for(csr.public_key(), identity, extra, now, lifetime)
+        self.issue_dated(csr, identity, extra, now, now, lifetime)
+    }
+
+    /// As [`Authority::issue`], but revocations see the leaf as issued at `issued_at`. Its validity still begins `now`, so
+    /// it works at once even after a revocation that a wrong clock has dated in the future.
+    ///
+    /// # Errors
+    /// As [`Authority::issue`].
+    pub fn issue_dated(
+        &self,
+        csr: &Csr,
+        identity: &Identity,
+        extra: &[SubjectAltName],
+        now: Timestamp,
+        issued_at: Timestamp,
+        lifetime: Duration,
+    ) -> Result<Leaf, Error> {
+        self.issue_for(csr.public_key(), identity, extra, now, issued_at, lifetime)
     }
 
     /// As [`Authority::issue`], for a key that this process made itself.
@@ -253,7 +270,7 @@ impl Authority {
         now: Timestamp,
         lifetime: Duration,
     ) -> Result<Leaf, Error> {
-        self.issue_for(key, identity, extra, now, lifetime)
+        self.issue_for(key, identity, extra, now, now, lifetime)
     }
 
     fn check_valid(&self, now: Timestamp) -> Result<(), Error> {
@@ -270,6 +287,7 @@ impl Authority {
         identity: &Identity,
         extra: &[SubjectAltName],
         now: Timestamp,
+        issued_at: Timestamp,
         lifetime: Duration,
     ) -> Result<Leaf, Error> {
         identity.check().map_err(Error::Identity)?;
@@ -289,7 +307,7 @@ impl Authority {
         let not_after =
             whole_second(wanted.map_or(self.not_after, |end| end.min(self.not_after))).ok_or(Error::Time { now })?;
 
-        let serial = serial(now)?;
+        let serial = serial(issued_at)?;
         let mut params = CertificateParams::default();
         params.not_before = to_time(not_before)?;
         params.not_after = to_time(not_after)?;

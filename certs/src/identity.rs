@@ -353,6 +353,23 @@ pub struct Verified {
     pub authority: Option<SpkiPin>,
 }
 
+impl Verified {
+    /// When the certificate's lifetime began. That is when it was issued, unless it was dated after a revocation that
+    /// lies in the future.
+    #[must_use]
+    pub fn lifetime_start(&self) -> Timestamp {
+        // The start of validity is backdated by a minute, and has whole seconds.
+        let latest = self.not_before.checked_add(jiff::SignedDuration::from_secs(61));
+        latest.map_or(self.issued_at, |latest| latest.min(self.issued_at))
+    }
+
+    /// Whether `now` is within the certificate's validity.
+    #[must_use]
+    pub fn is_valid_at(&self, now: Timestamp) -> bool {
+        (self.not_before..=self.not_after).contains(&now)
+    }
+}
+
 /// The serial number for a certificate issued at `now`. Returns `None` before 1972 and after 2262: the first byte would
 /// then be zero or negative, and DER would store a different number of bytes.
 pub(crate) fn serial_for(now: Timestamp, random: [u8; 8]) -> Option<[u8; SERIAL_BYTES]> {

@@ -237,9 +237,9 @@ macro_rules! signatures_of_provider {
     };
 }
 
-/// Verifies an expired certificate of an agent or a node as if it were the last second of its validity. Issuer, purpose
-/// and possession of the key are checked as usual. The grace period is checked later for each request, where a refusal
-/// can state its reason.
+/// Verifies a certificate of an agent or a node that has expired, or is not valid yet because a clock was ahead, as if it
+/// were the last second of its validity. Issuer, purpose and possession of the key are checked as usual. The grace
+/// period is checked later for each request, where a refusal can state its reason.
 #[derive(Debug)]
 struct AllowExpired {
     strict: Arc<dyn ClientCertVerifier>,
@@ -263,13 +263,15 @@ impl ClientCertVerifier for AllowExpired {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         self.strict.verify_client_cert(end_entity, intermediates, now).or_else(|error| {
-            let expired_at = Identity::from_leaf(end_entity, &self.trust_domain)
-                .ok()
-                .filter(|leaf| leaf.identity.has_grace_period())
-                .and_then(|leaf| u64::try_from(leaf.not_after.as_second()).ok())
-                .filter(|not_after| *not_after < now.as_secs())
-                .ok_or(error)?;
-            let last_valid = UnixTime::since_unix_epoch(Duration::from_secs(expired_at));
+            let leaf = Identity::from_leaf(end_entity, &self.trust_domain).ok();
+            let validity = leaf.filter(|leaf| leaf.identity.has_grace_period()).and_then(|leaf| {
+                Some(
+                    u64::try_from(leaf.not_before.as_second()).ok()?
+                        ..=u64::try_from(leaf.not_after.as_second()).ok()?,
+                )
+            });
+            let last_valid = *validity.filter(|validity| !validity.contains(&now.as_secs())).ok_or(error)?.end();
+            let last_valid = UnixTime::since_unix_epoch(Duration::from_secs(last_valid));
             self.strict.verify_client_cert(end_entity, intermediates, last_valid)
         })
     }

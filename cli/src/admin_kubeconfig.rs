@@ -12,6 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use fluvial_certs::{files, kubeconfig};
 use fluvial_client::client::{self, write_private};
 use fluvial_client::commands::hubs;
+use fluvial_hub::clock::{Clock as _, SystemClock};
 use fluvial_hub::run::admin_kubeconfig;
 use jiff::{SignedDuration, Timestamp};
 
@@ -63,7 +64,8 @@ fn check_owner(data_dir: &Path, file: &Path) -> Result<()> {
 fn due(file: &Path) -> Result<Option<String>> {
     let text = std::fs::read_to_string(file)?;
     let certificate = kubeconfig::certificate(&text).filter(|certificate| certificate.user == "admin");
-    let is_due = certificate.is_some_and(|it| it.not_after.duration_since(Timestamp::now()) < MIN_LEFT);
+    let now = Timestamp::now();
+    let is_due = certificate.is_some_and(|it| now < it.not_before || it.not_after.duration_since(now) < MIN_LEFT);
     Ok(is_due.then_some(text))
 }
 
@@ -80,7 +82,8 @@ pub(crate) fn renew_local(data_dir: &Path, file: &Path) {
 }
 
 async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
-    let Some(old) = due(file)? else { return Ok(()) };
+    // A certificate that is dated by a wrong clock would lock the administrator out once the clock returns.
+    let Some(old) = due(file)?.filter(|_| SystemClock.is_settled()) else { return Ok(()) };
     check_owner(data_dir, file)?;
     let client = client::connect(Some(file.to_owned())).await?;
     let fleet = client::get(&client, hubs::HUBS, client::JSON).await?;

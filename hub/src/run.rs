@@ -59,7 +59,7 @@ use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
 use crate::blocks::maintenance::run_maintenance;
 use crate::catalog::{FileIndex, Limits, QueryEngine, run_indexer};
-use crate::clock::{SharedClock, SystemClock};
+use crate::clock::{RecordClock, SharedClock, SystemClock};
 use crate::controllers;
 use crate::data_dir::{DataDirectory, EtcdOptions, HubRecord};
 use crate::enrol::{Issuer, Joins, NodeCalls};
@@ -191,6 +191,7 @@ impl Hub {
             let lifetime = config.certificate_lifetime;
             let dir = DataDirectory::new(&config.data_dir);
             let record = dir.record()?;
+            let tracking = fluvial_runtime::clock::track(&config.data_dir).boxed();
             let keys = Arc::new(Keys::open(dir.clone())?);
             let names = config.names.for_certificate();
             let certificate = Arc::new(OwnCertificate::open(
@@ -225,6 +226,7 @@ impl Hub {
             let serving =
                 components.serve(listener, config.data_dir, config.certificate_grace_period, config.requests)?;
             let options = TaskOptions {
+                tracking,
                 postgres_listener,
                 plans: config.plans,
                 only_answers: config.only_answers,
@@ -272,6 +274,8 @@ struct Serving {
 
 /// The settings that decide which background tasks run. See [`HubConfig`].
 struct TaskOptions {
+    /// Notices jumps of the clock.
+    tracking: BoxFuture<'static, ()>,
     postgres_listener: Option<TcpListener>,
     plans: bool,
     only_answers: bool,
@@ -429,6 +433,7 @@ impl Components {
         if let Some(listener) = options.postgres_listener {
             tasks.spawn(fluvial_hub_sql::postgres::serve(listener, dialler.credentials.clone(), postgres));
         }
+        tasks.spawn(options.tracking);
         tasks.spawn(revocations.run());
         // No user is served before the rights are loaded, so a hub with a wrong key acknowledges nothing.
         tasks.spawn(after_key_check(keys.clone(), rights.clone().run(objects.store.clone())));
@@ -465,7 +470,7 @@ impl Components {
         }
         let planning = PlannerContext {
             objects: objects.clone(),
-            clock: clock.clone(),
+            clock: Arc::new(RecordClock(clock.clone())),
             liveness: liveness.clone(),
             lineage_server: options.lineage_server,
             needs_resync: Arc::default(),

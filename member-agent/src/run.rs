@@ -196,6 +196,8 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
         move |mount: &str| ledger.has_mount(mount) || volumes.has_mount(mount)
     };
     tasks.spawn(mounts.clone().run(sockets.mounts, is_assigned, cancel.clone()).boxed());
+    let tracking = fluvial_runtime::clock::track(parts.opened.dir.path());
+    tasks.spawn(cancel.clone().run_until_cancelled_owned(tracking).map(drop).boxed());
     let garbage = garbage::run(stores.clone(), parts.opened.journal.clone(), mounts.clone());
     tasks.spawn(cancel.clone().run_until_cancelled_owned(garbage).map(drop).boxed());
     let in_pods = volumes.clone();

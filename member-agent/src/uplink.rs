@@ -73,9 +73,9 @@ impl Uplink {
         self.state.send_replace(UplinkState::Stopped);
     }
 
-    /// Runs one session. If the certificate has expired, it is renewed first.
+    /// Runs one session. If the certificate is not valid, it is renewed first.
     async fn attempt(&mut self, hub: &str) -> Result<Ended, SessionError> {
-        if renew::has_expired(self) {
+        if renew::is_outside_validity(self) {
             match self.cancel.run_until_cancelled(Box::pin(self.renew_expired(hub))).await {
                 Some(renewed) => renewed?,
                 None => return Ok(Ended::Stop),
@@ -150,9 +150,10 @@ impl Uplink {
             _ => {
                 tracing::warn!(hub = address, error, "no session with the hub");
                 // If the CA was replaced, the handshake fails without a reason, so log a hint at growing intervals.
-                if failures >= CONFLICTS_BEFORE_PAUSE && failures.is_power_of_two() && renew::has_expired(self) {
+                if failures >= CONFLICTS_BEFORE_PAUSE && failures.is_power_of_two() && renew::is_outside_validity(self)
+                {
                     tracing::warn!(
-                        "the certificate has expired and will be renewed when a hub answers. If the hubs' \
+                        "the certificate has expired or is not valid yet, and will be renewed when a hub answers. If the hubs' \
                          CA has been replaced, join again: {}",
                         rejoin::instructions(self)
                     );

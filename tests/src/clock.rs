@@ -43,4 +43,9 @@ impl Clock {
         let text = |path: &Path| path.display().to_string();
         vec![("LD_PRELOAD".into(), text(&self.library)), ("FLUVIAL_TEST_CLOCK".into(), text(&self.path))]
     }
+
+    /// Like [`Self::environment`], for a process that is to take every shift for time that has really passed.
+    pub fn trusted_environment(&self) -> Vec<(String, String)> {
+        [self.environment(), vec![("FLUVIAL_CLOCK_SETTLE_SECONDS".into(), "0".into())]].concat()
+    }
 }

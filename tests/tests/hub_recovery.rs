@@ -47,7 +47,7 @@ fn the_administrator_is_warned_renewed_and_never_locked_out() {
     fs::copy(&admin.kubeconfig, &copy.kubeconfig).unwrap();
     let run = |api: &Api, arguments: &[&str]| api.command().envs(clock.environment()).args(arguments).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    fleet.hub_environment.insert(1, clock.environment());
+    fleet.hub_environment.insert(1, clock.trusted_environment());
     let mut restart_on = |day: i64| {
         fleet.stop_hub(1);
         clock.shift(day * DAY);

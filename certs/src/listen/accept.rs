@@ -190,7 +190,7 @@ pub(super) fn identify(stream: &TlsStream<Stream>, address: SocketAddr, authenti
                 debug!(%address, "the certificate's authority was removed during the handshake");
                 return None;
             }
-            let is_expired = authenticator.credentials.accepts_expired() && verified.not_after < Timestamp::now();
+            let is_expired = authenticator.credentials.accepts_expired() && !verified.is_valid_at(Timestamp::now());
             let leaf = Some(Arc::new(verified));
             let (verified, expired) = if is_expired { (None, leaf) } else { (leaf, None) };
             Some(Peer { address, verified, expired, known: Arc::default() })

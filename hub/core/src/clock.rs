@@ -19,6 +19,11 @@ pub trait Clock: Send + Sync + 'static {
     fn for_records(&self) -> Timestamp {
         self.now()
     }
+
+    /// Whether the clock is trusted, because it has not jumped, has returned, or has kept its new time long enough.
+    fn is_settled(&self) -> bool {
+        true
+    }
 }
 
 /// The machine's clock.
@@ -36,6 +41,10 @@ impl Clock for SystemClock {
 
     fn for_records(&self) -> Timestamp {
         rounded(fluvial_runtime::clock::for_records())
+    }
+
+    fn is_settled(&self) -> bool {
+        fluvial_runtime::clock::is_settled()
     }
 }
 
@@ -56,6 +65,10 @@ impl Clock for RecordClock {
 
     fn for_deletions(&self) -> Timestamp {
         self.0.for_deletions()
+    }
+
+    fn is_settled(&self) -> bool {
+        self.0.is_settled()
     }
 }
 

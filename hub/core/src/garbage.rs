@@ -125,7 +125,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
         collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
-    delete_expired_tokens(objects, now).await?;
+    delete_expired_tokens(objects, clock.for_deletions()).await?;
     crate::usage::collect_garbage(objects).await?;
     crate::owned_grants::collect_garbage(objects).await?;
     Box::pin(crate::shares::end_mounts(objects, now)).await?;

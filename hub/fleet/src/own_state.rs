@@ -23,7 +23,7 @@ impl OwnState {
         let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), false).await;
         machine.room = self.store.space().room();
         let leaf = self.credentials.current().bundle.verified(&self.trust_domain);
-        machine.certificate = leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after));
+        machine.certificate = leaf.ok().map(|leaf| (leaf.lifetime_start(), leaf.not_after));
         let (version, machine) = (machine.version.clone(), serde_json::json!(machine).to_string().into());
         v1::HubState { version, revision: self.store.revision().0, is_ready, machine }
     }

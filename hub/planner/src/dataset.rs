@@ -280,6 +280,7 @@ pub(super) fn decide(
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),
         registry,
         now: context.clock.now(),
+        deletion_time: context.clock.for_deletions(),
     })
 }
 

@@ -26,7 +26,8 @@ pub(super) async fn apply(
 ) -> Result<Option<Timestamp>, ObjectError> {
     let (now, clusters) = (context.clock.now(), &informer.clusters);
     let leading_since = informer.leading_since.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
-    let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now };
+    let deletion_time = context.clock.for_deletions();
+    let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now, deletion_time };
     // Read usage records only when a timer has run out, because every change of a cluster reconciles all Placements.
     let timers = [
         informer.decisions.get(key).and_then(|decision| decision.requeue_at),

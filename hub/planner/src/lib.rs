@@ -138,6 +138,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
     let leading = Instant::now();
     let mut failures = Failures::default();
     let mut backlog = informer.work_queue.backlog_len();
+    let mut last_tick = context.clock.now();
     loop {
         let started = Instant::now();
         let on_backlog = reconcile(context, &mut informer, &mut failures).await?;
@@ -155,12 +156,15 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 // stale and conflict forever.
                 catch_up(context, &mut informer, &mut watch, debounce_end).await?;
                 cluster::update_liveness(context, &informer, &mut failures, leading.elapsed()).await?;
-                if context.needs_resync.swap(false, Ordering::Relaxed) {
+                // What was scheduled while the clock was ahead would otherwise wait for that time.
+                let now = context.clock.now();
+                let was_set_back = std::mem::replace(&mut last_tick, now).duration_since(now).as_mins() > 0;
+                if context.needs_resync.swap(false, Ordering::Relaxed) || was_set_back {
                     informer.enqueue_all();
                 }
                 informer.enqueue_unfinished();
                 failures.enqueue_due(&mut informer.work_queue);
-                informer.enqueue_due(context.clock.now());
+                informer.enqueue_due(now);
                 informer.enqueue_cache_checks();
                 informer.enqueue_for_changed_clusters();
                 quotas::tick(context, &mut informer).await?;

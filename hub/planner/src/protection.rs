@@ -79,6 +79,7 @@ fn decide(
         protected: informer.rules.protected(),
         steady_since: informer.steady_since,
         now: context.clock.now(),
+        deletion_time: context.clock.for_deletions(),
     };
     let mut actions = protection::plan(&inputs, status);
     let running = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);

@@ -1,4 +1,5 @@
-//! An expired certificate is valid only for its own renewal, within the grace period.
+//! An expired certificate is valid only for its own renewal, within the grace period. So is one that was issued while
+//! a clock was ahead, and is not valid yet.
 
 use std::time::Duration;
 
@@ -16,6 +17,10 @@ pub(super) enum Expired {
     #[error("the certificate of {identity} expired at {at} and is valid only for renewal")]
     RenewFirst { identity: String, at: Timestamp },
     #[error(
+        "the certificate of {identity} is valid only from {from} by this hub's clock, and until then only for renewal"
+    )]
+    NotYetValid { identity: String, from: Timestamp },
+    #[error(
         "the certificate of {identity} expired at {at}, longer ago than this hub's --certificate-grace-period \
          ({grace:#}): join again"
     )]
@@ -28,7 +33,7 @@ impl Expired {
     pub(super) fn code(&self) -> StatusCode {
         match self {
             // Agents retry this error quickly; they take 401 to mean that an administrator must act.
-            Self::RenewFirst { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            Self::RenewFirst { .. } | Self::NotYetValid { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::TooLate { .. } | Self::NotRenewable { .. } => StatusCode::UNAUTHORIZED,
         }
     }
@@ -44,6 +49,8 @@ pub(super) fn check(leaf: &Verified, path: &str, now: Timestamp, grace: Duration
         Err(Expired::TooLate { identity, at, grace })
     } else if RENEWALS.contains(&path) {
         Ok(())
+    } else if now < leaf.not_before {
+        Err(Expired::NotYetValid { identity, from: leaf.not_before })
     } else {
         Err(Expired::RenewFirst { identity, at })
     }

@@ -151,6 +151,7 @@ pub(super) async fn plan(
             used_bytes: &used_bytes,
             protected: 0,
             steady_since,
+            deletion_time: now,
             now,
         };
         let item = protection::preview(&inputs, rule, &links);

@@ -39,7 +39,7 @@ impl Inspector {
         let own = machine::measure(&self.node, &self.directories, self.caches).await;
         let leaf = identity::verified(&self.credentials.current().bundle, &agent.trust_domain);
         Machine {
-            certificate: leaf.ok().map(|leaf| (leaf.issued_at, leaf.not_after)),
+            certificate: leaf.ok().map(|leaf| (leaf.lifetime_start(), leaf.not_after)),
             unreachable: hubs.into_iter().chain(listening).flatten().collect(),
             proxy_failures: proxies.into_iter().flatten().collect(),
             nodes,

@@ -288,6 +288,7 @@ impl Parts {
             dir: self.opened.dir.clone(),
             agent: self.opened.agent.clone(),
             pod: self.config.pod.clone(),
+            is_behind_hub: false.into(),
             ledger: self.opened.ledger.clone(),
             credentials: self.opened.credentials.clone(),
             denied: self.opened.denied.clone(),

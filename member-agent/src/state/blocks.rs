@@ -87,7 +87,10 @@ impl fmt::Debug for HubLink {
 impl HubLink {
     /// Follows the channel that the uplink publishes.
     #[must_use]
-    pub fn new(channel: watch::Receiver<Option<Channel>>, is_refused: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+    pub fn new(
+        channel: watch::Receiver<Option<Channel>>,
+        is_refused: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Self {
         Self { channel, is_refused: Arc::new(is_refused) }
     }
 

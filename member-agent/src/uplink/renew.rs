@@ -1,9 +1,10 @@
 //! Renews the certificate before it expires, or in the grace period after. The key and identity stay the same, and the
 //! new certificate is used at once.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use fluvial_certs::{Due, due};
+use fluvial_certs::{Due, Verified, due};
 use fluvial_proto::clients::AgentServiceClient;
 use fluvial_proto::v1::RenewRequest;
 use jiff::Timestamp;
@@ -32,17 +33,24 @@ pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<Schedule, Renewal
     let now = Timestamp::now();
     let left = Duration::try_from(leaf.not_after.duration_since(now)).unwrap_or_default();
     let retry_delay = (left / 20).clamp(Duration::from_secs(2), Duration::from_secs(600));
-    let due_in = match due(leaf.issued_at, leaf.not_after, now, jitter) {
+    let due_in = match due(leaf.lifetime_start(), leaf.not_after, now, jitter) {
+        _ if is_from_the_future(uplink, &leaf) => Duration::ZERO,
         Due::Now => Duration::ZERO,
         Due::In(wait) => wait,
     };
     Ok(Schedule { due_in, retry_delay })
 }
 
-/// Whether the current certificate has expired, and so cannot open a session.
-pub(super) fn has_expired(uplink: &Uplink) -> bool {
+/// Whether the certificate was issued while a clock was ahead. If it was not valid yet even when it arrived, this
+/// machine's clock is behind the hub's, and another certificate would be no better.
+fn is_from_the_future(uplink: &Uplink, leaf: &Verified) -> bool {
+    Timestamp::now() < leaf.not_before && !uplink.is_behind_hub.load(Ordering::Relaxed)
+}
+
+/// Whether the current certificate has expired or is not valid yet, and so cannot open a session.
+pub(super) fn is_outside_validity(uplink: &Uplink) -> bool {
     let leaf = identity::verified(&uplink.credentials.current().bundle, &uplink.agent.trust_domain);
-    leaf.is_ok_and(|leaf| leaf.not_after <= Timestamp::now())
+    leaf.is_ok_and(|leaf| leaf.not_after <= Timestamp::now() || is_from_the_future(uplink, &leaf))
 }
 
 /// Fetches, persists and activates a new certificate.
@@ -67,6 +75,8 @@ pub(super) async fn renew(uplink: &Uplink, channel: Option<Channel>) -> Result<(
 
     let agent = uplink.agent.clone();
     let bundle = blocking(move || dir.set_certificate(&agent, &answer.certificate, &answer.ca)).await?;
+    let leaf = identity::verified(&bundle, &uplink.agent.trust_domain).map_err(RenewalError::Identity)?;
+    uplink.is_behind_hub.store(Timestamp::now() < leaf.not_before, Ordering::Relaxed);
     let generation = uplink.credentials.replace(bundle).map_err(RenewalError::Tls)?;
     tracing::info!(generation, "certificate renewed");
     Ok(())

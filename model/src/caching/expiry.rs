@@ -36,12 +36,14 @@ pub struct Inputs<'a> {
     /// Since when this hub has been judging the liveness of clusters.
     pub leading_since: Timestamp,
     pub now: Timestamp,
+    /// The time that decides what is old enough to be deleted. It is earlier than `now` for a while after a clock jump.
+    pub deletion_time: Timestamp,
 }
 
 /// Fills in the expiry fields of a new status that already has its chosen clusters, and clears the clusters if the
 /// Placement has expired. Returns when to decide again.
 pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timestamp> {
-    let Inputs { placement, now, .. } = *inputs;
+    let Inputs { placement, now, deletion_time, .. } = *inputs;
     let previous = placement.status.as_ref().filter(|it| it.observed_generation == placement.metadata.generation);
     // An expired Placement stays expired, unless its expiry time is far in the future, which means that a wrong clock
     // has been corrected since.
@@ -61,19 +63,22 @@ pub fn apply(inputs: &Inputs<'_>, status: &mut PlacementStatus) -> Option<Timest
     let idle_end = status.idle_since.zip(idle_limit).map(|(at, limit)| after(at, limit.max(MIN_IDLE) + REPORT_DELAY));
     status.expires_at = placement.spec.expires_at.into_iter().chain(idle_end).min();
 
-    let (has_expired, reason, message) = if let Some(date) = placement.spec.expires_at.filter(|date| *date <= now) {
-        (true, "DatePassed", format!("it expired at {date}; change spec.expiresAt to renew it"))
-    } else if idle_end.is_some_and(|end| end <= now)
-        && let Some(since) = status.idle_since
-    {
-        match obstacle(inputs, &status.clusters) {
-            Some(Obstacle { reason, message }) => (false, reason, message),
-            None => (true, "Idle", format!("it expired, being unused since {since}; change its spec to renew it")),
-        }
-    } else {
-        status.conditions.retain(|condition| condition.kind != EXPIRED);
-        return status.expires_at.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
-    };
+    let (has_expired, reason, message) =
+        if let Some(date) = placement.spec.expires_at.filter(|date| *date <= deletion_time) {
+            (true, "DatePassed", format!("it expired at {date}; change spec.expiresAt to renew it"))
+        } else if idle_end.is_some_and(|end| end <= deletion_time)
+            && let Some(since) = status.idle_since
+        {
+            match obstacle(inputs, &status.clusters) {
+                Some(Obstacle { reason, message }) => (false, reason, message),
+                None => (true, "Idle", format!("it expired, being unused since {since}; change its spec to renew it")),
+            }
+        } else {
+            status.conditions.retain(|condition| condition.kind != EXPIRED);
+            // While the time for deletions lags behind, an expiry that is due by `now` is looked at again after a while.
+            let due = status.expires_at.map(|at| if at <= now { after(now, REPORT_DELAY) } else { at });
+            return due.into_iter().chain(idle_end.map(|_| after(now, REFRESH_INTERVAL))).min();
+        };
     if has_expired {
         status.expired_at = Some(whole_seconds(now));
         status.clusters.clear();
@@ -173,6 +178,7 @@ mod tests {
                 mount: None,
                 leading_since: self.leading_since,
                 now: day(number),
+                deletion_time: day(number),
             };
             assert!(apply(&inputs, &mut status).is_none_or(|again| again > day(number)));
             let reason = status.conditions.first().map(|condition| condition.reason.clone()).unwrap_or_default();

@@ -71,6 +71,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
     next.status.first_sync.take_if(|sync| !inputs.active.contains(&sync.as_str()));
+    rescan::forget_future_times(&mut next.status, inputs.now);
     versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
@@ -94,7 +95,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     granted::enforce(inputs, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
-    versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.now);
+    versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.deletion_time);
     summary(inputs, &mut next.status, &next.cache_locations);
     next
 }

@@ -54,7 +54,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
     {
         restore_points::record(status, None, inputs.now);
-        restore_points::expire(status, inputs.now);
+        restore_points::expire(status, inputs.deletion_time);
         return Actions::default();
     }
     let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });

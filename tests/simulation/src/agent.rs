@@ -104,6 +104,7 @@ fn open(dir: &Path, process: String) -> anyhow::Result<Opened> {
         dir: home,
         agent,
         pod: None,
+        is_behind_hub: false.into(),
         ledger: ledger.clone(),
         credentials,
         denied,

@@ -97,19 +97,20 @@ impl Issuer {
         origin: &Origin,
     ) -> Result<String, IssueError> {
         let name = || identity.path();
-        let mut now = self.clock.now();
+        let now = self.clock.now();
+        let mut issued_at = now;
         for key in revocations::keys_covering(identity) {
             let stored = self.objects.store.get(&key, Consistency::Linearizable).await;
             let revoked = stored.map_err(|source| IssueError::Store { identity: name(), source })?;
             let revoked = revoked.map(|kv| Revocation::read(&kv.key, &kv.value)).transpose();
             let revoked = revoked.map_err(|source| IssueError::Revocation { identity: name(), source })?;
-            now = issue_time_after(now, revoked.map(|r| r.before));
+            issued_at = issue_time_after(issued_at, revoked.map(|r| r.before));
         }
         let names = address.map(server_names).unwrap_or_default();
-        let leaf = self.keys.trust().issuing.issue(csr, identity, &names, now, self.lifetime);
+        let leaf = self.keys.trust().issuing.issue_dated(csr, identity, &names, now, issued_at, self.lifetime);
         let leaf = leaf.map_err(|source| IssueError::Issue { identity: name(), source })?;
         if matches!(identity, Identity::User { .. } | Identity::Cluster { .. } | Identity::Node { .. }) {
-            let recorded = revocations::record_issue(&*self.objects.store, identity, now).await;
+            let recorded = revocations::record_issue(&*self.objects.store, identity, issued_at).await;
             recorded.map_err(|source| IssueError::Store { identity: name(), source })?;
         }
         // Write the audit entry before returning, so that no certificate is delivered unaudited. An audited certificate
@@ -128,6 +129,12 @@ impl Issuer {
     pub async fn renew<T>(&self, csr: &Csr, request: &Request<T>) -> Result<String, Status> {
         let leaf = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_deref());
         let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;
+        // A certificate that is dated by a clock that was set back could be beyond its grace period once that returns.
+        if self.clock.for_records().duration_since(self.clock.now()).as_mins() > 0 {
+            return Err(Status::unavailable(
+                "this hub's clock has just been set back, so it renews no certificate yet",
+            ));
+        }
         let certificate = self.issue(csr, &leaf.identity, None, &Origin::of(request.extensions())).await?;
         // Check the old certificate only after issuing. The new certificate is dated after every revocation so far, so
         // a revocation between an earlier check and the issue would not cover it.

@@ -132,6 +132,13 @@ async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) 
     let Some(progress) = rotation_status(objects, key, now).await? else { return Ok(false) };
     let RotationStatus { rotation, step, revision, unsealed } = progress;
     reseal(objects, unsealed).await?;
+    // A key that is still in use must not be retired because the clock has jumped.
+    if matches!(step, Step::Finish)
+        && rotation.finish != Some(Finish::Now)
+        && rotation.settles_at.is_some_and(|at| at > clock.for_deletions())
+    {
+        return Ok(true);
+    }
     match step {
         Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),
         Step::Change(next) => {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, SubjectAltName, due};
+use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, SubjectAltName, Verified, due};
 use fluvial_hub_core::clock::SharedClock;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
@@ -127,7 +127,7 @@ impl OwnCertificate {
             let mut jitter: f64 = rand::random();
             loop {
                 let verified = self.credentials.current().bundle.verified(self.keys.trust_domain());
-                let wait = match verified.map(|v| due(v.issued_at, v.not_after, self.clock.now(), jitter)) {
+                let wait = match verified.map(|leaf| own_due(&leaf, self.clock.now(), jitter)) {
                     Ok(Due::In(wait)) => wait.min(POLL_INTERVAL),
                     Ok(Due::Now) | Err(_) => Duration::ZERO,
                 };
@@ -151,6 +151,11 @@ impl OwnCertificate {
     }
 }
 
+/// A certificate that is not valid yet was issued while the clock was ahead, and is due at once.
+fn own_due(leaf: &Verified, now: Timestamp, jitter: f64) -> Due {
+    if now < leaf.not_before { Due::Now } else { due(leaf.issued_at, leaf.not_after, now, jitter) }
+}
+
 /// The saved certificate, unless it is due for renewal (given `jitter`), exceeds the configured lifetime, is from
 /// another CA or is unusable. In those cases a new certificate is issued.
 fn usable(
@@ -168,7 +173,7 @@ fn usable(
             && bundle.verified(issuing.trust_domain()).is_ok_and(|verified| {
                 let ours = verified.identity == Identity::Hub { id: subject.0.node_id };
                 let brief = verified.not_after.duration_since(now) <= longest;
-                ours && brief && due(verified.issued_at, verified.not_after, now, jitter) != Due::Now
+                ours && brief && own_due(&verified, now, jitter) != Due::Now
             })
     });
     fresh.map_or_else(|| issue(data_dir, issuing, certificates, subject, now, lifetime), Ok)

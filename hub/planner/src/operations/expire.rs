@@ -11,7 +11,7 @@ use crate::informer::InformerCache;
 /// Deletes the operations whose TTL has expired, except recurring operations and those that another operation is still
 /// waiting for.
 pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -> Result<(), ObjectError> {
-    let now = context.clock.now();
+    let now = context.clock.for_deletions();
     let mut awaited = BTreeSet::new();
     for ((_, (namespace, _)), cached) in informer.operations.iter() {
         awaited

@@ -128,7 +128,9 @@ impl Grants {
 
     async fn grant(&self, request: [&str; 4]) -> Result<Arc<Grant>, ReadError> {
         if self.link.is_refused() {
-            return Err(ReadError::Denied("the hubs no longer accept this cluster's agent, so it serves no reads".into()));
+            return Err(ReadError::Denied(
+                "the hubs no longer accept this cluster's agent, so it serves no reads".into(),
+            ));
         }
         let key = request_hash(request);
         let Ok(slot) = self.leases.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));

@@ -44,6 +44,8 @@ pub struct Inputs<'a> {
     /// The fleet's identity, the grants, and the places near the copies that are to be removed.
     pub registry: &'a Registry,
     pub now: Timestamp,
+    /// The time that decides what is old enough to be deleted. It is earlier than `now` for a while after a clock jump.
+    pub deletion_time: Timestamp,
 }
 
 impl<'a> Inputs<'a> {

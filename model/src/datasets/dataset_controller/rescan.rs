@@ -50,6 +50,18 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
     full_scan_due(dataset).into_iter().chain(dataset.status.as_ref().and_then(scan_due_for_change)).min()
 }
 
+/// Takes back the times that a clock has recorded while it was ahead, which would postpone scans and verifications for
+/// as long as it was ahead.
+pub(super) fn forget_future_times(status: &mut DatasetStatus, now: Timestamp) {
+    const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
+    let verified = status.homes.iter_mut().map(|home| &mut home.keeping.verified_time);
+    for time in [&mut status.scanned_time, &mut status.scan.full_scan_time].into_iter().chain(verified).flatten() {
+        if time.duration_since(now) > MAX_CLOCK_SKEW {
+            *time = now;
+        }
+    }
+}
+
 /// When a scan is due for a reason other than a reported change.
 fn full_scan_due(dataset: &Dataset) -> Option<Timestamp> {
     const IMMEDIATELY: Option<Timestamp> = Some(Timestamp::MIN);

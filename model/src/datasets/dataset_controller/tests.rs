@@ -98,6 +98,7 @@ impl World {
             migrations: &[],
             mounts: &mounts,
             now: self.now,
+            deletion_time: self.now,
             syncs: &[],
             followers: &[],
             active: &[],

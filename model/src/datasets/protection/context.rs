@@ -33,6 +33,8 @@ pub struct Inputs<'a> {
     /// earliest.
     pub steady_since: Option<Timestamp>,
     pub now: Timestamp,
+    /// The time that decides what is old enough to be deleted. It is earlier than `now` for a while after a clock jump.
+    pub deletion_time: Timestamp,
 }
 
 /// The order in which operations start when a Storage has too few slots for all of them.

@@ -67,10 +67,10 @@ fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
     let keep = requests.iter().filter(|request| request.follows()).map(|request| request.spec.keep_seconds()).max();
     let policy = keep.map(|keep_seconds| Policy { accepted: state.protection.version, keep_seconds });
     let is_in_trouble = state.protection.alarm.is_some() || state.status().source_problem().is_some();
-    let (now, status) = (state.inputs.now, state.status_mut());
+    let (now, deletion_time, status) = (state.inputs.now, state.inputs.deletion_time, state.status_mut());
     restore_points::record(status, policy, now);
     if !is_in_trouble || keep.is_none_or(|seconds| seconds == 0) {
-        restore_points::expire(status, now);
+        restore_points::expire(status, deletion_time);
     }
     restore_points::thin(status, now);
     if let Some(expiry) = restore_points::next_expiry(status) {

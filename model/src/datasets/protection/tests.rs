@@ -85,6 +85,7 @@ impl World {
             protected: 1,
             steady_since: self.steady_since,
             now: self.now,
+            deletion_time: self.now,
         }
     }
 

@@ -191,6 +191,7 @@ impl Filler {
                 migrations: &[],
                 mounts: &[],
                 now: self.now,
+                deletion_time: self.now,
                 syncs: &[],
                 followers: &[],
                 active: &[],

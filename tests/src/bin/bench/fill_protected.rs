@@ -158,6 +158,7 @@ impl Filler {
                 runtimes: &[],
                 registry: &self.registry,
                 now,
+                deletion_time: now,
             });
             let inputs = protection::Inputs {
                 grants: &Default::default(),
@@ -170,6 +171,7 @@ impl Filler {
                 protected: self.datasets,
                 steady_since: Some(now),
                 now,
+                deletion_time: now,
             };
             let actions = protection::plan(&inputs, &mut next.status);
             ensure!(actions.start.is_empty(), "the rule asks for operations: {:?}", actions.start);
