@@ -31,6 +31,8 @@ pub(crate) struct Inner {
     pub changing: tokio::sync::Mutex<()>,
     /// Whether the catalog has again reached the state that it had before this node last stopped.
     pub recovered: watch::Sender<bool>,
+    /// Whether another node has called since [`crate::handover`] last looked.
+    pub was_called: std::sync::atomic::AtomicBool,
     pub history: u64,
     pub space: Space,
     /// The open files and the data directory lock, until shutdown.

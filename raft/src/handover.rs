@@ -3,13 +3,46 @@
 //! The most up-to-date voter is asked to start an election immediately. This node then stops its heartbeats and accepts
 //! no writes; they wait for the new leader. If the chosen voter does not take over, a normal election follows.
 //!
+//! A leader whose own connections work, but which nobody can connect to, would keep its leadership and serve nobody.
+//! It hands over too.
+//!
 //! Invariant: the request is only a hint, and can safely be lost or repeated.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::context::Inner;
+use crate::read::has_quorum;
+
+/// How often a follower calls its leader, and after how many such intervals without any call a leader hands over.
+const CALL_INTERVAL: Duration = Duration::from_secs(1);
+const SILENT_INTERVALS: u32 = 8;
+
+/// Calls the leader regularly, and as the leader hands over when no calls arrive. Never returns.
+pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
+    // Intervals are counted instead of measured, so that a pause of this process is no silence.
+    let mut silent = 0;
+    loop {
+        tokio::time::sleep(CALL_INTERVAL).await;
+        let was_called = inner.was_called.swap(false, Ordering::Relaxed);
+        let is_leader = inner.leadership.borrow().is_self;
+        silent = if is_leader && !was_called { silent + 1 } else { 0 };
+        // With fewer voters, the others cannot elect a leader without this node.
+        if inner.membership().membership().voter_ids().count() < 3 {
+            continue;
+        }
+        if !is_leader {
+            has_quorum(&inner).await;
+        } else if silent >= SILENT_INTERVALS && has_quorum(&inner).await {
+            tracing::warn!("no other hub can connect to this leader, so it steps down; check its address and firewall");
+            hand_over(&inner, inner.timings.request).await;
+            silent = 0;
+        }
+    }
+}
 
 /// Transfers leadership if this node has it. Returns true if another node leads in time, or there is no other voter.
 pub async fn hand_over(inner: &Inner, within: Duration) -> bool {

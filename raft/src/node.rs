@@ -166,6 +166,7 @@ impl RaftStore {
                 reads,
                 changing: tokio::sync::Mutex::new(()),
                 recovered: watch::Sender::new(false),
+                was_called: false.into(),
                 history: config.history,
                 space,
                 files: Mutex::new(Some(files)),
@@ -179,9 +180,10 @@ impl RaftStore {
                 fluvial_runtime::spawn(health::watch_stalls(Arc::clone(&inner.shared.health), config.timings.disk)),
                 fluvial_runtime::spawn(stop_when_failed(Arc::clone(&inner))),
             ];
-            // These tasks follow the size of the real disk, on which a simulation must not depend.
+            // These tasks follow the real disk and network, on which a simulation must not depend.
             if !is_simulated() {
                 tasks.extend([
+                    fluvial_runtime::spawn(handover::step_down_if_unreachable(Arc::clone(&inner))),
                     fluvial_runtime::spawn(upkeep::bound_files(Arc::clone(&inner), log, catalog)),
                     fluvial_runtime::spawn(upkeep::bound_records(Arc::clone(&inner))),
                     fluvial_runtime::spawn(upkeep::verify_snapshot(Arc::clone(&inner))),

@@ -95,6 +95,7 @@ impl PeerServer {
         }
         let from = named(PEER_METADATA_FROM).unwrap_or("?");
         self.inner.peers.check_protocol(from, named(PEER_METADATA_PROTOCOL).unwrap_or("1"))?;
+        self.inner.was_called.store(true, std::sync::atomic::Ordering::Relaxed);
         Ok(&self.inner.raft)
     }
 

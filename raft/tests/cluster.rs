@@ -386,3 +386,24 @@ async fn the_leader_backs_off_from_a_stopped_follower() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_nobody_can_connect_to_steps_down() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        nodes.push(Node::new(id, dir.path(), steady).await);
+    }
+    // The others know the first node by an address at which nothing answers. Its own calls reach them.
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address =
+        |node: &Node| if node.id == 1 { silent.local_addr().unwrap().to_string() } else { node.config.address.clone() };
+    nodes[0].store.initialize(nodes.iter().map(|node| (node.id, address(node))).collect()).await.unwrap();
+    assert_eq!(leader_of(&nodes[1].store).await, 1);
+
+    within("another leader", || async { (leader_of(&nodes[1].store).await != 1).then_some(()) }).await;
+    commit(&nodes[1].store, put("a", "1")).await.unwrap();
+    for node in nodes {
+        node.stop().await;
+    }
+}
