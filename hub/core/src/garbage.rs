@@ -1,5 +1,5 @@
 //! ① Garbage collection of dependents whose owners are gone, of the contents of terminating namespaces, and of expired
-//! user tokens.
+//! user tokens and Events.
 //!
 //! The leader collects garbage periodically. Concurrent runs are safe because every deletion is conditional on what was
 //! read.
@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
-use fluvial_kinds::kinds::{DataMigrate, DataRestore, KINDS, Namespace, UserToken};
+use fluvial_kinds::kinds::{DataMigrate, DataRestore, Event, KINDS, Namespace, UserToken};
 use fluvial_kinds::meta::OwnerReference;
-use fluvial_kinds::resource::{Kind, Resource as _, Scope};
+use fluvial_kinds::resource::{Kind, Resource, Scope};
 use fluvial_raft::Consistency;
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
@@ -25,8 +25,8 @@ use crate::objects::{Objects, visit_all};
 use crate::status::ApiError;
 use crate::stored;
 
-/// For this long, a request with an expired token gets the error "expired" instead of "unknown".
-const KEEP_EXPIRED_TOKENS: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// How long Events and expired tokens stay. A request with such a token gets the error "expired" instead of "unknown".
+const RETENTION: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// Counts from one garbage collection pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -125,25 +125,38 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
         collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
-    delete_expired_tokens(objects, clock.for_deletions()).await?;
+    delete_old(objects, clock.for_deletions(), |token: UserToken| token.spec.expires_at).await?;
+    delete_old(objects, clock.for_deletions(), last_occurred).await?;
     crate::usage::collect_garbage(objects).await?;
     crate::owned_grants::collect_garbage(objects).await?;
     Box::pin(crate::shares::end_mounts(objects, now)).await?;
     Ok(collected)
 }
 
-async fn delete_expired_tokens(objects: &Objects, now: Timestamp) -> Result<(), ApiError> {
-    let is_expired = |kv: &KeyValue| {
-        let expires_at = UserToken::from_bytes(&kv.value).ok().and_then(|token| token.spec.expires_at);
-        expires_at.is_some_and(|time| now.duration_since(time) > KEEP_EXPIRED_TOKENS)
+/// Deletes the objects of a kind for which `ended` returns a time more than [`RETENTION`] before `now`.
+async fn delete_old<R: Resource>(
+    objects: &Objects,
+    now: Timestamp,
+    ended: fn(R) -> Option<Timestamp>,
+) -> Result<(), ApiError> {
+    let is_old = |kv: &KeyValue| {
+        R::from_bytes(&kv.value).ok().and_then(ended).is_some_and(|time| now.duration_since(time) > RETENTION)
     };
-    let mut expired = Vec::new();
-    let pages = |page: Vec<KeyValue>| expired.extend(page.into_iter().filter(is_expired));
-    visit_all(&*objects.store, &UserToken::INFO.prefix(), Consistency::Stale, pages).await?;
-    for token in expired {
-        objects.store.txn(Txn::delete(token.key, token.mod_revision)).await?;
+    let mut old = Vec::new();
+    let pages = |page: Vec<KeyValue>| {
+        old.extend(page.into_iter().filter(is_old).map(|kv| Txn::delete(kv.key, kv.mod_revision)))
+    };
+    visit_all(&*objects.store, &R::INFO.prefix(), Consistency::Stale, pages).await?;
+    for deletion in old {
+        objects.store.txn(deletion).await?;
     }
     Ok(())
+}
+
+/// When an Event without an owner last occurred. The others go with their owners.
+fn last_occurred(event: Event) -> Option<Timestamp> {
+    let is_unowned = event.metadata.owner_references.is_empty() && event.metadata.finalizers.is_empty();
+    if is_unowned { event.last_timestamp.max(event.metadata.creation_timestamp) } else { None }
 }
 
 /// Logs and ignores an error that concerns only the object at `key`; the next pass tries that object again. An

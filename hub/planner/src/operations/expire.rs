@@ -1,12 +1,17 @@
-//! ③ `ttlSecondsAfterFinished`: deletes finished operations.
+//! ③ Deletes finished operations, after `ttlSecondsAfterFinished` or the default retention.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use fluvial_hub_core::objects::ObjectError;
+use fluvial_model::kinds::OperationPhase;
 
 use crate::apply::Change;
 use crate::context::PlannerContext;
-use crate::informer::InformerCache;
+use crate::informer::{AnyOperation, InformerCache};
+
+/// How long an operation stays that has a generated name, as those of commands do, and no TTL. An operation with a name
+/// of its own stays for good, because a tool that applies its manifest would create and run it again.
+const DEFAULT_TTL_SECONDS: i64 = 30 * 86_400;
 
 /// Deletes the operations whose TTL has expired, except recurring operations and those that another operation is still
 /// waiting for.
@@ -17,10 +22,21 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
         awaited
             .extend(cached.object.awaits().map(|after| (after.kind.as_str(), (namespace.clone(), after.name.clone()))));
     }
+    // The latest success and the latest failure of each series stay, since health reports are based on them.
+    let mut latest = HashMap::new();
+    for ((kind, _), cached) in informer.operations.iter() {
+        if let Some(series) = series(kind, &*cached.object) {
+            let finished = latest.entry(series).or_insert(None);
+            *finished = cached.object.status().and_then(|status| status.finished_time).max(*finished);
+        }
+    }
     for (key, cached) in informer.operations.iter() {
         let operation = &cached.object;
-        if let Some(ttl) = operation.ttl_seconds()
-            && let Some(finished) = operation.status().and_then(|status| status.finished_time)
+        let is_superseded =
+            |finished| series(key.0, &**operation).is_some_and(|series| latest[&series] > Some(finished));
+        if let Some(finished) = operation.status().and_then(|status| status.finished_time)
+            && let Some(ttl) =
+                operation.ttl_seconds().or_else(|| is_superseded(finished).then_some(DEFAULT_TTL_SECONDS))
             && now.duration_since(finished).as_secs() >= ttl
             && !operation.repeats()
             && !awaited.contains(key)
@@ -31,4 +47,12 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
         }
     }
     Ok(())
+}
+
+/// What an operation has in common with those of the same command and outcome; `None` if it has no default retention.
+fn series<'a>(kind: &'a str, operation: &'a dyn AnyOperation) -> Option<(&'a str, &'a str, &'a str, bool)> {
+    let meta = operation.meta();
+    let is_complete = operation.phase() == OperationPhase::Complete;
+    let has_default = !meta.generate_name.is_empty() && meta.owner_references.is_empty();
+    has_default.then_some((kind, &meta.namespace, &meta.generate_name, is_complete))
 }
