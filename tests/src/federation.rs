@@ -626,6 +626,22 @@ impl Federation {
         self.members.get_mut(name)?.child.try_wait().expect("failed to wait for the child process")
     }
 
+    /// Sends SIGTERM to a member, unless it has exited, and waits for it to exit.
+    #[track_caller]
+    pub fn stop_member(&mut self, name: &str) {
+        if self.ended(name).is_none() {
+            assert!(
+                Command::new("kill")
+                    .arg(self.member_process(name).to_string())
+                    .status()
+                    .expect("failed to run kill")
+                    .success()
+            );
+        }
+        wait_for(DEADLINE, "the member to exit", || self.ended(name).ok_or("it is running"));
+        self.members.remove(name);
+    }
+
     /// Kills a member with SIGKILL.
     pub fn kill_member(&mut self, name: &str) {
         self.members.remove(name).expect("the process should be running").kill();

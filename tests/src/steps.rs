@@ -40,6 +40,12 @@ impl Api {
         self.fluvial(&[arguments, &more].concat())
     }
 
+    /// Runs `fluvial` with the words of `line`, and returns its output.
+    #[track_caller]
+    pub fn run(&self, line: &str) -> String {
+        self.fluvial(&line.split_whitespace().collect::<Vec<_>>()).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+
     /// Creates a folder, and a Storage of `cluster` in it.
     #[track_caller]
     pub fn path_storage(&self, name: &str, cluster: &str, folder: &Path) {

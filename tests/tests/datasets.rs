@@ -41,24 +41,29 @@ fn a_folder_is_listed_read_and_compared() {
 
 #[test]
 fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
-    let federation = Federation::start(3, &["a"]);
+    let mut federation = Federation::start(3, &["a"]);
     let folder = federation.folder().join("folder");
     tree::make(&folder, 7, 120, 5000);
+    fs::create_dir_all(folder.join("deep/er")).unwrap();
+    fs::write(folder.join("deep/er/deepest.txt"), "").unwrap();
     fs::write(folder.join("known.txt"), "what is in it\n").unwrap();
     federation.api.path_dataset("d", &folder);
-    let blocks = |hub: usize| {
-        let directories = fs::read_dir(federation.hub_dir(hub).join("blocks")).into_iter().flatten().flatten();
-        directories.filter_map(|directory| Some(fs::read_dir(directory.path()).ok()?.count())).sum::<usize>()
+    let until_every_hub_has = |federation: &Federation, name: &str| {
+        let has = |hub: usize| {
+            let files = fs::read_dir(federation.hub_dir(hub).join("blocks")).into_iter().flatten().flatten();
+            files
+                .filter_map(|file| fs::read(file.path()).ok())
+                .any(|bytes| bytes.windows(name.len()).any(|it| it == name.as_bytes()))
+        };
+        wait_for(DEADLINE, name, || Some([1, 2, 3].map(has)).filter(|found| *found != [true; 3]).map_or(Ok(()), Err));
     };
-    let all = wait_for(DEADLINE, "every hub to have every block", || {
-        let found = [1, 2, 3].map(blocks);
-        if found[0] > 0 && found.windows(2).all(|pair| pair[0] == pair[1]) { Ok(found[0]) } else { Err(found) }
-    });
-    eprintln!("{all} blocks on each hub");
+    until_every_hub_has(&federation, "deepest.txt");
     // Whichever hub received the push, only one copy remains.
     for hub in [1, 2] {
-        // In one step, because a running hub fetches missing blocks again.
-        fs::rename(federation.hub_dir(hub).join("blocks"), federation.folder().join(format!("lost-{hub}"))).unwrap();
+        federation.stop_hub(hub);
+        fs::remove_dir_all(federation.hub_dir(hub).join("blocks")).unwrap();
+        federation.run_hub(hub);
+        wait_for(DEADLINE, "the hub to serve", || federation.serves(hub));
     }
     let kubeconfig = federation.folder().join("third.kubeconfig");
     let text = fs::read_to_string(&federation.api.kubeconfig).unwrap();
@@ -68,10 +73,7 @@ fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
     // The next version shares the lost blocks, so the agent must ask which exist rather than rely on earlier pushes.
     fs::write(folder.join("known.txt"), "something else\n").unwrap();
     federation.api.fluvial(&["dataset", "rescan", "d"]).unwrap();
-    wait_for(DEADLINE, "the next version on every hub", || {
-        let found = [1, 2, 3].map(blocks);
-        if found.iter().all(|found| *found >= all) { Ok(()) } else { Err(found) }
-    });
+    until_every_hub_has(&federation, "deepest.txt");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Wall clocks that jump an hour forwards and backwards: on one hub, on the leader, and on all hubs.
 
 mod certificate_expiry;
+mod deletions;
 
 use std::time::{Duration, Instant, SystemTime};
 

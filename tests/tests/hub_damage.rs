@@ -1,5 +1,8 @@
 //! Hubs whose data was corrupted while they were down refuse to start, explain the remedy, and can be replaced.
 
+mod every_file;
+mod keys;
+
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -285,3 +285,18 @@ fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     assert!(run("dataset cat set@2:new").unwrap_err().contains("no copy of version 2"));
     assert!(run("dataset ls set@v2").unwrap_err().contains("no version \"v2\""));
 }
+
+#[test]
+fn a_removed_cluster_serves_no_more_reads() {
+    let mut federation = Federation::start(1, &[]);
+    let (api, source) = (federation.api.clone(), federation.folder().join("source"));
+    write(&source, "file", b"content");
+    federation.member_arguments = vec![format!("--s3-listen=127.0.0.1:{}", free_port())];
+    federation.add_member("a");
+    api.path_dataset("d", &source);
+    wait_for(DEADLINE, "the endpoint", || api.fluvial(&["dataset", "s3", "d"]));
+    let s3 = Settings::of(&api, &["d"]);
+    until_status(&s3, "d/file", 200);
+    api.kubectl(&["delete", "cluster", "a", "--wait=false"]).unwrap();
+    until_status(&s3, "d/file", 403);
+}

@@ -175,8 +175,15 @@ fn sessions_need_tls_and_follow_their_token_and_rights() {
     };
     let mut psql = open();
     assert_eq!(ask(&mut psql), "1 datasets");
+    let mut cursor = open();
+    writeln!(cursor.stdin.as_mut().unwrap(), "declare c cursor with hold for select name from datasets;").unwrap();
+    let mut answers = BufReader::new(cursor.stdout.take().unwrap()).lines();
+    assert_eq!(answers.next().unwrap().unwrap(), "DECLARE CURSOR");
     catalog.kubectl("delete rolebinding ann");
     until("0 datasets", || ask(&mut psql));
+    writeln!(cursor.stdin.take().unwrap(), "fetch all from c;").unwrap();
+    assert_has(&answers.next().unwrap().unwrap(), "you have lost rights");
+    cursor.wait().unwrap();
     catalog.admin("user revoke ann");
     until("FATAL", || ask(&mut psql));
     assert!(!psql.wait().unwrap().success());

@@ -14,4 +14,5 @@ mod rights;
 mod rotation;
 mod session;
 mod snapshot;
+mod unreadable;
 mod upgrade;

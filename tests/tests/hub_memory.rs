@@ -1,0 +1,152 @@
+//! Each place where a user's input sets a size, tried on a hub whose memory is capped.
+
+use std::process::Command;
+
+use fluvial_tests::bed::{fluvial_bin, repo_root, script};
+use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
+use fluvial_tests::federation::{Api, DEADLINE, Federation};
+use fluvial_tests::hostile::get;
+use fluvial_tests::promise::promised;
+use fluvial_tests::wait::wait_for_async;
+use http::Method;
+use serde_json::{Value, json};
+
+const DATASETS: &str = "/apis/data.fluid.io/v1alpha1/namespaces/default/datasets";
+const FLOWS: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/dataflows";
+const QUERY: &str = "/apis/fluvial.io/v1alpha1/query";
+/// Without a budget, each case below takes more than this.
+const CAP_BYTES: u64 = 512 << 20;
+
+fn call(method: Method, path: &str, content_type: &'static str, body: String) -> Call {
+    Call { method, path: path.to_owned(), content_type, body: body.into() }
+}
+
+fn post(path: &str, body: &Value) -> Call {
+    call(Method::POST, path, "application/json", body.to_string())
+}
+
+fn query(sql: &str) -> Call {
+    post(QUERY, &json!({ "sql": sql }))
+}
+
+fn large_rows(count: usize) -> Call {
+    let numbers = format!("with recursive n(i) as (select 1 union all select i + 1 from n where i < {count})");
+    query(&format!("{numbers} select repeat('a', 100000) from n"))
+}
+
+/// A capped hub, its administrator, and the editor `ann`.
+struct Hub {
+    federation: Federation,
+    ann: Api,
+}
+
+impl Hub {
+    fn start() -> Self {
+        let federation = Federation::start_with(1, &[], &["--memory-budget=64Mi"]);
+        let cap = [format!("--pid={}", federation.hub_process(1)), format!("--data={CAP_BYTES}")];
+        assert!(Command::new("prlimit").args(cap).status().unwrap().success());
+        let ann = Api { kubeconfig: federation.folder().join("ann") };
+        federation.api.run(&format!("user create ann -f {}", ann.kubeconfig.display()));
+        federation.api.kubectl(&["create", "rolebinding", "ann", "--clusterrole=edit", "--user=ann"]).unwrap();
+        Self { federation, ann }
+    }
+
+    async fn connect(&self, user: &Api) -> Connection {
+        let address = self.federation.urls[0].trim_start_matches("https://");
+        Connection::open(address, &kubeconfig_tls(&user.kubeconfig).unwrap(), Protocol::Http2).await.unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_that_expands_is_refused_with_its_cause() {
+    promised("hub-limits/expansion");
+    let hub = Hub::start();
+    let mut ann = hub.connect(&hub.ann).await;
+    let aliases = format!("sql: &a {}\nmore: [{}]", "a".repeat(100_000), "*a,".repeat(30_000));
+    let script = json!({ "image": "none", "command": ["sh"], "source": "echo ${parameters.files}\n".repeat(8000) });
+    let step = json!({ "name": "work", "kind": "DataProcess", "spec": { "dataset": { "name": "d", "mountPath": "/data" }, "processor": { "script": script } } });
+    let flow = json!({ "metadata": { "name": "f" }, "spec": { "parameters": { "files": "a".repeat(200_000) }, "steps": [step] } });
+    let values: Vec<String> = (0..200)
+        .map(|n| format!("length(concat({0}, {0}, {0}))", format_args!("repeat('a', {})", 300_000 + n)))
+        .collect();
+    ann.succeed(post(
+        DATASETS,
+        &json!({ "metadata": { "name": "d" }, "spec": { "mounts": [{ "name": "d", "mountPoint": "local:///d" }] } }),
+    ))
+    .await
+    .unwrap();
+    let copies: Value =
+        (0..40).map(|n| json!({ "op": "copy", "from": "/spec", "path": format!("/spec/copy{n}") })).collect();
+    for (what, request, code, cause) in [
+        ("YAML aliases", call(Method::POST, QUERY, "application/yaml", aliases.clone()), 413, "aliases expand"),
+        ("a long list of digits", post(QUERY, &json!({ "sql": vec![1; 700_000] })), 413, "--memory-budget"),
+        ("a flow's parameters", post(FLOWS, &flow), 422, "bytes"),
+        ("a result", large_rows(600), 413, "query results"),
+        ("many large values", query(&format!("select {}", values.join(", "))), 422, "exceeds a limit"),
+        ("one large value", query("select repeat('a', 2000000000)"), 422, "too large"),
+        ("a slow function", query("select instr(repeat('a', 1000000), repeat('a', 500000) || 'b')"), 422, "too large"),
+        (
+            "a patch that doubles",
+            call(Method::PATCH, &format!("{DATASETS}/d"), "application/json-patch+json", copies.to_string()),
+            422,
+            "copies add more",
+        ),
+    ] {
+        let reply = ann.call(request).await.unwrap();
+        let message = String::from_utf8_lossy(&reply.body);
+        assert!(reply.status == code && message.contains(cause), "{what}: {} {message:.600}", reply.status);
+    }
+    let manifest = hub.federation.folder().join("aliases.yaml");
+    std::fs::write(&manifest, aliases).unwrap();
+    let refusal = hub.ann.fluvial(&["apply", "-f", manifest.to_str().unwrap()]).unwrap_err();
+    assert!(refusal.contains("aliases"), "{refusal}");
+
+    let merged = "metadata: {name: merged, annotations: &common {a: b}, labels: {<<: *common, c: d}}\n\
+                  spec: {mounts: [{name: d, mountPoint: 'local:///merged'}]}";
+    ann.succeed(call(Method::POST, DATASETS, "application/yaml", merged.into())).await.unwrap();
+    assert_eq!(hub.ann.get("dataset", "merged").unwrap()["metadata"]["labels"], json!({ "a": "b", "c": "d" }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_responses_fill_only_their_users_share_and_are_given_up() {
+    promised("hub-limits/memory-budget");
+    promised("hub-limits/stalled-clients");
+    let hub = Hub::start();
+    let (mut ann, mut admin) = (hub.connect(&hub.ann).await, hub.connect(&hub.federation.api).await);
+    for number in 0..40 {
+        let metadata = json!({ "name": format!("d{number}"), "annotations": { "note": "a".repeat(200_000) } });
+        let mounts = json!([{ "name": "d", "mountPoint": format!("local:///d{number}") }]);
+        ann.succeed(post(DATASETS, &json!({ "metadata": metadata, "spec": { "mounts": mounts } }))).await.unwrap();
+    }
+    let requests = [large_rows(100), get(DATASETS), get(&format!("{DATASETS}?watch=true"))];
+    let mut unread = Vec::new();
+    for request in &requests {
+        let mut is_refused = false;
+        while !is_refused {
+            assert!(unread.len() < 400, "{} is never refused", request.path);
+            let mut connection = hub.connect(&hub.ann).await;
+            let response = connection.begin(request.clone()).await.unwrap();
+            is_refused = response.status() == 429;
+            assert!(is_refused || response.status() == 200, "{}: {}", request.path, response.status());
+            unread.push((connection, response));
+        }
+        admin.succeed(large_rows(10)).await.unwrap();
+        admin.succeed(get(&format!("{DATASETS}?limit=5"))).await.unwrap();
+    }
+    ann.succeed(call(Method::DELETE, &format!("{DATASETS}/d0"), "application/json", String::new())).await.unwrap();
+    let metrics = admin.succeed(get("/metrics")).await.unwrap();
+    assert!(!String::from_utf8_lossy(&metrics).contains("fluvial_hub_memory_refusals_total 0"));
+
+    // The connections stay open, and nobody reads them.
+    wait_for_async(DEADLINE, "the user's share to be free again", async || ann.succeed(large_rows(100)).await).await;
+    let deleted = ann.succeed(call(Method::DELETE, DATASETS, "application/json", String::new())).await.unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&deleted).unwrap()["items"].as_array().unwrap().len(), 39);
+}
+
+#[test]
+fn three_small_hubs_serve_another_team_during_careless_scripts() {
+    let mut python = script("python3", &[]);
+    let status =
+        python.arg(repo_root().join("tests/careless.py")).arg(fluvial_bin()).arg("--minutes=0.6").status().unwrap();
+    assert!(status.success(), "careless.py: {status}");
+}
