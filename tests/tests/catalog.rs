@@ -1,5 +1,7 @@
 //! The catalog's manual against a real fleet: its tables, its questions, searches, and what each user sees.
 
+mod whole_answers;
+
 use std::fmt::Write as _;
 use std::fs;
 
@@ -15,7 +17,7 @@ const PAGE: &str = "docs/reference/catalog.md";
 const GENERATED: &str = "<!-- The rest of this page is generated from model/kinds/src/catalog. -->\n";
 
 /// The rows that answer the page's questions in [`fleet`].
-const ANSWERS: [&str; 11] = [
+const ANSWERS: [&str; 12] = [
     "default,images,train/cat.jpg,3 default,logs,cat.jpg,3",
     "",
     "default,logs,3 default,model,5",
@@ -23,6 +25,7 @@ const ANSWERS: [&str; 11] = [
     "images,2,train,admin",
     "default,images,2000000 default,model,3 default,logs,0",
     "added,train/big_dog.jpg,,2000000",
+    "train,2,2000003",
     "default,logs default,model",
     "default,images,2.0",
     "default,images,admin,Photos of pets",

@@ -130,6 +130,19 @@ async fn find(client: &Client, arguments: &Arguments, what: &str, sql: &str) -> 
     Ok(rows)
 }
 
+/// Says how many datasets a search by digest could not cover. A hub of an earlier release does not know.
+async fn warn_of_missing_digests(client: &Client, arguments: &Arguments) {
+    const LACKING: &str = "FROM datasets WHERE lacks_digests = 1";
+    let counted = find(client, arguments, "datasets", &format!("SELECT count(*) AS n {LACKING}")).await;
+    if let Some(count @ 1..) = counted.ok().and_then(|rows| rows.first()?["n"].as_u64()) {
+        eprintln!(
+            "warning: {} could not be searched fully, because a file has no digest until it is copied; to list them: \
+             fluvial query 'SELECT namespace, name {LACKING}'",
+            output::count(count, "dataset", "datasets")
+        );
+    }
+}
+
 fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Result<()> {
     if rows.is_empty() {
         return Ok(());
@@ -155,6 +168,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     }
     if !arguments.datasets {
         files = find(&client, &arguments, "files", &file_query(text, arguments.all_versions)).await?;
+    }
+    if !arguments.datasets && text.to_ascii_lowercase().parse::<Digest>().is_ok() {
+        warn_of_missing_digests(&client, &arguments).await;
     }
     if !is_table {
         return output::value(&json!({ "datasets": datasets, "files": files }), arguments.output);

@@ -152,6 +152,7 @@ impl FilterViews {
             match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
                 // The cast keeps the column's affinity.
                 Some(value) => format!("CAST({value} AS {}) AS \"{name}\"", kind.declared()),
+                None if (table.name, *name) == ("copies", "cost_per_month") => format!("{} AS {name}", self.own_cost()),
                 None => format!("\"{name}\""),
             }
         };
@@ -189,6 +190,18 @@ impl FilterViews {
             Some(format!("({} AND {objects})", rows.condition.unwrap_or("1")))
         };
         forms.into_iter().filter_map(condition).collect()
+    }
+
+    /// The cost of a copy in a namespace whose datasets the caller may list. A team does not see the rows of Storages,
+    /// but does see the prices of those that it uses. Somebody with whom a single dataset is shared does not.
+    fn own_cost(&self) -> String {
+        let Rows { group, resource, .. } = Rows::DATASET;
+        format!(
+            "(SELECT t.stored_bytes / 1e9 * s.price_per_gb_month FROM main.fv_row_storages s WHERE s.name = t.storage \
+             AND EXISTS (SELECT 1 FROM {} r WHERE r.resource = '{group}/{resource}' \
+             AND r.namespace IN ('', t.namespace) AND r.name = ''))",
+            self.seen()
+        )
     }
 
     fn seen(&self) -> String {

@@ -82,6 +82,7 @@ async fn a_share_shows_the_rows_of_one_dataset() {
         assert!(!is_shown || rows(&hub, "cid", &all).await.contains("private"), "{name}");
     }
     assert_eq!(rows(&hub, "ann", "SELECT count(*), count(cost_per_month) FROM copies").await, "3,0");
+    assert_eq!(rows(&hub, "cid", "SELECT sum(cost_per_month) FROM copies WHERE dataset = 'd'").await, "1.5");
     // The condition would fail on the hidden row, and quote its name.
     let sql = "SELECT phase FROM datasets WHERE name > 'p' AND json_extract('{}', name)";
     assert_eq!([rows(&hub, "ann", sql).await, rows(&hub, "bob", sql).await], ["", ""]);
