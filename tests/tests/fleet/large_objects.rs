@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 /// A hub and the member `a`, with the dataset `set` of one file.
 fn start() -> (Federation, String) {
-    promised("security/isolated-failures");
+    promised("hub-limits/isolated-failures");
     let federation = Federation::start(1, &["a"]);
     let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
