@@ -175,6 +175,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         never = Box::pin(show_progress(client, &rule)) => match never {},
     };
     if is_table {
+        if arguments.has_locations() && outcome != "created" {
+            eprintln!("note: files that were copied earlier have not been read again; `fluvial verify` checks them");
+        }
         output::print(&summary(client, &met).await)
     } else {
         output::value(&met.to_value()?, arguments.output)

@@ -121,7 +121,10 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
         output::value(&json!({ "equal": found.equal, "report": found.report }), start.output)?;
     }
     let failed = found.report.failed;
-    ensure!(failed == 0, "the target was not found to have {failed} of the source's files");
+    ensure!(failed == 0, "{failed} of the source's files are missing at the target, differ or could not be compared");
+    if found.equal == 0 {
+        eprintln!("warning: no file was compared: the source has no files, or the filter selects none");
+    }
     Ok(())
 }
 

@@ -6,7 +6,7 @@
 use clap::{Arg, Command};
 use fluvial_kinds::uri::redacted;
 
-use super::vocabulary::{Meaning, NO_REMOTES, SWITCHES, VALUED, VERBS};
+use super::vocabulary::{INCLUDE_AFTER_EXCLUDE, Meaning, NO_REMOTES, SWITCHES, VALUED, VERBS};
 use crate::location::is_location;
 
 /// The tips for the words after the program's name. Empty if they are no command on folders or URIs.
@@ -36,6 +36,10 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     if !has_location && (is_own || !is_complete) {
         return Vec::new();
     }
+    let has_option = |name: &str| guess.options.iter().any(|option| option.starts_with(name));
+    if prefix.contains(&"s3") && has_option("--include ") && has_option("--exclude ") {
+        guess.obstacles.push(INCLUDE_AFTER_EXCLUDE.to_owned());
+    }
     if !guess.obstacles.is_empty() {
         return guess.obstacles;
     }
@@ -64,6 +68,9 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     proposal.extend(implied.into_iter().chain(guess.options));
     let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
     tips.extend(guess.remarks);
+    if is_sync && guess.operands.iter().any(|operand| std::path::Path::new(operand).is_file()) {
+        tips.push("a single file keeps its name, and the target is its directory".to_owned());
+    }
     if has_remote {
         tips.push(NO_REMOTES.to_owned());
         tips.push("for NAME:PATH in a dataset, see 'fluvial dataset cp' and 'fluvial dataset ls'".to_owned());

@@ -57,7 +57,11 @@ pub(super) const VERBS: &[Verb] = &[
 ];
 
 pub(super) const NO_REMOTES: &str = "there are no remotes to configure: write a URI such as s3://BUCKET/PREFIX, which uses the \
-     settings of that cloud's own tools, or add --profile NAME or --endpoint-url URL";
+     settings of that cloud's own tools, or add --profile NAME or --endpoint-url URL; two servers are told apart with \
+     --option source.profile=NAME --option target.profile=NAME";
+
+pub(super) const INCLUDE_AFTER_EXCLUDE: &str = "--include does not undo an --exclude, but selects the only files to copy: to make an \
+     exception, write a second --exclude whose pattern begins with !";
 
 /// What becomes of another tool's option.
 #[derive(Clone, Copy)]

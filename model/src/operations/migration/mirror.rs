@@ -286,7 +286,9 @@ pub(super) fn ended(
             state.make_current(work, report, version);
             let outcome =
                 if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
-            return Ok(format!("{} {outcome}: {done}{remarks}", work.target.uri));
+            let emptiness =
+                if version.totals.files == 0 { "; the source has no files, or its filter selects none" } else { "" };
+            return Ok(format!("{} {outcome}: {done}{remarks}{emptiness}", work.target.uri));
         }
         Some(version) => home_state::left_unfinished(home, version, now),
         None => interrupt_mirror(state, work, report.kept),
