@@ -6,10 +6,10 @@
 //! when a wait fails.
 
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -23,6 +23,7 @@ use crate::polling;
 use crate::wait::wait_for;
 
 pub use crate::output::stdout_of;
+pub use crate::process::Process;
 
 /// How long an election, a start, a join or a small operation may take on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(120);
@@ -36,12 +37,6 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Api {
     /// The administrator's kubeconfig.
     pub kubeconfig: PathBuf,
-}
-
-/// A process that does not outlive its test.
-#[derive(Debug)]
-pub struct Process {
-    child: Child,
 }
 
 /// `fluvial up` in one process.
@@ -88,38 +83,6 @@ pub struct Federation {
     host: String,
     /// Dropped last, because it contains the disks.
     folder: TempDir,
-}
-
-impl Process {
-    /// Starts `command` with its output appended to `log`.
-    pub fn start(command: &mut Command, log: &Path) -> Self {
-        let file = || OpenOptions::new().create(true).append(true).open(log).expect("failed to open the log file");
-        let child =
-            command.stdin(Stdio::null()).stdout(file()).stderr(file()).spawn().expect("failed to start fluvial");
-        Self { child }
-    }
-
-    /// The pid.
-    pub fn id(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Kills the process with SIGKILL, and waits until it is gone.
-    pub fn kill(mut self) {
-        self.end();
-    }
-
-    fn end(&mut self) {
-        // The process may have exited already, as some tests expect.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.end();
-    }
 }
 
 impl Api {

@@ -33,6 +33,7 @@ mod output;
 pub mod owners;
 mod polling;
 pub mod postgres;
+mod process;
 pub mod promise;
 pub mod proxy;
 pub mod reference;

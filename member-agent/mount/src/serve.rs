@@ -3,6 +3,8 @@
 //! Transient errors, such as an unreachable or overloaded source, are retried for [`SOURCE_TIMEOUT`], so readers block
 //! instead of failing. A mount process's files stay open in the engine until it closes them or disconnects.
 
+mod failures;
+
 use std::any::Any;
 use std::collections::HashMap;
 use std::fs::File;
@@ -11,9 +13,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use fluvial_base::backoff::Backoff;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
@@ -29,17 +29,13 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
+pub use self::failures::SOURCE_TIMEOUT;
+use self::failures::{INITIAL_RETRY_DELAY, errno, local, with_retries};
 use crate::fs::{MAX_READ_BYTES, Mode};
 use crate::tree::ShownVersion;
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, PodVolume, Received};
 use crate::write::spec::{StagingSpec, WriteTargetSpec};
 
-/// How long a read waits for an unavailable source before it fails.
-pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Initial retry backoff.
-const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Maximum retry backoff.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum concurrent requests per mount; the rest wait. Each holds at most one range, and the engine bounds their
 /// total memory.
 const REQUESTS: usize = 256;
@@ -662,41 +658,6 @@ fn merge_versions(versions: &mut Vec<NumberedVersion>, known: &[NumberedVersion]
     }
     *versions = merged;
     true
-}
-
-fn local(op: &'static str, errno: i32) -> EngineError {
-    EngineError::Io { op, file: "of a mount".to_owned(), source: io::Error::from_raw_os_error(errno) }
-}
-
-/// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`.
-async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, EngineError>
-where
-    F: Future<Output = Result<T, EngineError>>,
-{
-    let deadline = Instant::now() + SOURCE_TIMEOUT;
-    let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
-    loop {
-        match attempt().await {
-            // No retry: the reader falls back to another tier or an uncached read.
-            Err(error @ EngineError::TierFailed { .. }) => return Err(error),
-            Err(error) if error.is_transient() && Instant::now() < deadline => {
-                tracing::debug!(error = &error as &dyn std::error::Error, "a reader is waiting for its source");
-                tokio::time::sleep(backoff.next_delay()).await;
-            }
-            ended => return ended,
-        }
-    }
-}
-
-/// Maps an engine error to an errno.
-fn errno(error: &EngineError) -> i32 {
-    match error {
-        EngineError::NotFound { .. } => nix::libc::ENOENT,
-        // `ESTALE` makes the kernel look the path up again, now in the current version.
-        EngineError::Superseded { .. } => nix::libc::ESTALE,
-        EngineError::Io { source, .. } => source.raw_os_error().unwrap_or(nix::libc::EIO),
-        _ => nix::libc::EIO,
-    }
 }
 
 #[cfg(test)]
