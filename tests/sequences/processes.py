@@ -25,7 +25,13 @@ def enter_mount_namespace() -> bool:
     clone_newns = 0x20000
     if ctypes.CDLL(None).unshare(clone_newns) != 0:
         return False
-    return subprocess.run(["mount", "--make-rprivate", "/"]).returncode == 0
+    if subprocess.run(["mount", "--make-rprivate", "/"]).returncode != 0:
+        return False
+    # The copies of other tests' disks would keep those busy after the tests have unmounted them.
+    for device, place, *_ in (line.split() for line in Path("/proc/self/mounts").read_text().splitlines()):
+        if device.startswith("/dev/loop") and "/.tmp" in place:
+            subprocess.run(["umount", "--lazy", place], check=False)
+    return True
 
 
 def free_port() -> int:
