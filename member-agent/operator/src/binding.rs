@@ -51,7 +51,9 @@ impl Context {
                  member adopt` does that for the whole cluster"
             )
         } else {
-            format!("another claim is called \"{name}\": delete it, or give the Dataset another name")
+            format!(
+                "another claim is called \"{name}\": give the Dataset another name, or delete that claim if its data is not needed"
+            )
         })
     }
 

@@ -184,9 +184,13 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     places::refuse_bare_folders(&client, namespace, std::slice::from_ref(dataset), to).await?;
     if let Some(claim) = arguments.claim() {
         ensure!(
-            to.len() == 1 && path.is_none() && access.is_empty() && filter.is_empty(),
-            "{} must be the only target, without --path or options: write a directory as pvc://CLAIM/DIR",
+            to.len() == 1 && path.is_none(),
+            "{} must be the only target, without --path: write a directory as pvc://CLAIM/DIR",
             claim.uri
+        );
+        ensure!(
+            access.is_empty() && filter.is_empty(),
+            "a sync to a claim takes no options, filters or --follow-links: they belong to the mount of the dataset {dataset}"
         );
         ensure!(
             !is_location(dataset),
