@@ -166,10 +166,16 @@ def careless_scripts(ann: User, bob: User) -> dict[str, Script]:
 
 def ordinary_work(user: User) -> dict[str, Script]:
     path = DATASETS.format("other")
+
+    def edit(number: int) -> Status:
+        """Tries once more after an unknown outcome, since hubs that wait for a busy machine may hold an election."""
+        status = user.ask("PATCH", f"{path}/small", label(number), PATCH)
+        return user.ask("PATCH", f"{path}/small", label(number), PATCH) if status == 504 else status
+
     return {
         "the other team's lists": lambda _: user.ask("GET", path),
         "the other team's queries": lambda _: user.ask("POST", QUERY, {"sql": "select name from datasets"}),
-        "the other team's edits": lambda n: user.ask("PATCH", f"{path}/small", label(n), PATCH),
+        "the other team's edits": edit,
     }
 
 
