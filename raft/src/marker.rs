@@ -19,7 +19,8 @@ const FILE: &str = "node.json";
 #[derive(Debug, thiserror::Error)]
 pub enum MarkerError {
     #[error(
-        "data directory {dir:?} belongs to node {found_node} of cluster {found_cluster:?}, not to node {node} of cluster {cluster:?}"
+        "data directory {dir:?} belongs to node {found_node} of cluster {found_cluster:?}, not to node {node} of cluster {cluster:?}; if this is the right \
+         directory, then its node.json is damaged, and {REPLACE}"
     )]
     Foreign { dir: PathBuf, node: u64, cluster: String, found_node: u64, found_cluster: String },
     #[error(

@@ -51,7 +51,7 @@ pub enum OpenError {
     },
     #[error("the data directory cannot be used")]
     Marker(#[from] MarkerError),
-    #[error("the log cannot be opened")]
+    #[error("the log cannot be opened from log.db and log.mark")]
     Log(#[from] LogError),
     #[error("the snapshots in {dir:?} cannot be read")]
     Snapshots {
