@@ -56,20 +56,27 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
     let (api, mut ann) = (&federation.api, editor(&federation).await);
     let is_warned = || api.run("status").contains("low on space");
     assert!(!is_warned());
-    for number in 0.. {
-        let reply = ann.call(create_large(number)).await.unwrap();
-        if reply.status != 201 {
-            let message = String::from_utf8_lossy(&reply.body);
-            assert!(reply.status == 507 && message.contains("nearly full"), "{message}");
-            break;
+    // The hub answers the first refusals by shortening its history, which may end the warnings. Filling then goes on.
+    let mut numbers = 0..;
+    wait_for_async(DEADLINE, "a refusal and all three warnings", async || {
+        for number in numbers.by_ref() {
+            let reply = ann.call(create_large(number)).await.unwrap();
+            if reply.status != 201 {
+                let message = String::from_utf8_lossy(&reply.body);
+                assert!(reply.status == 507 && message.contains("nearly full"), "{message}");
+                break;
+            }
         }
-    }
-    assert!(is_warned());
-    // Large objects are refused before small ones are, so the pressure may be either.
-    let metrics = api.read("/metrics").unwrap();
-    assert!([1, 2].iter().any(|level| metrics.contains(&format!("fluvial_hub_disk_pressure {level}"))), "{metrics}");
-    let doctor = api.command().arg("doctor").output().unwrap();
-    assert!(String::from_utf8_lossy(&doctor.stdout).contains("the disk of its data"));
+        let metrics = api.read("/metrics").unwrap();
+        let doctor = api.command().arg("doctor").output().unwrap();
+        let warnings = [
+            is_warned(),
+            [1, 2].iter().any(|level| metrics.contains(&format!("fluvial_hub_disk_pressure {level}"))),
+            String::from_utf8_lossy(&doctor.stdout).contains("the disk of its data"),
+        ];
+        if warnings == [true; 3] { Ok(()) } else { Err(format!("{warnings:?}")) }
+    })
+    .await;
     api.query("select count(*) from datasets").unwrap();
     let mut save = api.command();
     save.args(["hub", "snapshot", "save"])
