@@ -9,6 +9,7 @@ use fluvial_hub_core::objects::PAGE;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::stored;
+use fluvial_hub_core::unreadable::unless_rotated;
 use fluvial_kinds::resource::Kind;
 use fluvial_raft::{Consistency, ListRequest, StoreError};
 use serde_json::Value;
@@ -78,6 +79,7 @@ impl Pages {
         let mut objects = Vec::new();
         for (index, kv) in page.items.iter().enumerate() {
             let object = stored::decode(&state.objects, self.kind, kv, kv.mod_revision)?;
+            let object = unless_rotated(&state.objects.vault, object, page.revision)?;
             if self.selection.matches(&object) {
                 self.memory.grow(Footprint::of_value(&object).memory)?;
                 objects.push(object);

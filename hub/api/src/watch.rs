@@ -17,6 +17,7 @@ use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::{ApiError, Subject};
 use fluvial_hub_core::stored;
+use fluvial_hub_core::unreadable::unless_rotated;
 use fluvial_raft::{Consistency, ListRequest, Watch};
 use futures::stream::{BoxStream, StreamExt as _};
 use http::header::CONTENT_TYPE;
@@ -232,8 +233,10 @@ impl WatchState {
         for event in events {
             self.seen = self.seen.max(event.revision);
             let decode = |kv: &Option<fluvial_base::store::KeyValue>| {
-                let object =
-                    kv.as_ref().map(|kv| stored::decode(&self.state.objects, self.target.kind, kv, event.revision));
+                let object = kv.as_ref().map(|kv| {
+                    let object = stored::decode(&self.state.objects, self.target.kind, kv, event.revision)?;
+                    unless_rotated(&self.state.objects.vault, object, event.revision)
+                });
                 object.transpose().map(|object| object.map(|object| (self.selection.matches(&object), object)))
             };
             // An object that leaves the selection is reported as deleted, and an object that enters it as added.

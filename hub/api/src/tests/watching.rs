@@ -121,6 +121,23 @@ async fn the_initial_state_ends_with_a_bookmark() {
 }
 
 #[tokio::test]
+async fn secrets_from_before_a_key_rotation_return_410() {
+    let hub = Hub::start().await;
+    let before = hub.store.revision();
+    hub.post(SECRETS, &json!({ "metadata": { "name": "s" }, "stringData": { "a": "b" } })).await.ok(201);
+    let created = hub.store.revision();
+    hub.delete(&format!("{SECRETS}/s")).await.ok(200);
+    let vault = &hub.state.objects.vault;
+    vault.replace(&zeroize::Zeroizing::new([1; 32]), []);
+    vault.set_complete_since(Some(hub.store.revision()));
+
+    hub.get(&format!("{SECRETS}?resourceVersion={created}&resourceVersionMatch=Exact")).await.ok(410);
+    let mut stream = Stream::open(&hub, &format!("{SECRETS}?watch=true&resourceVersion={before}"), "").await;
+    let error = stream.next().await.unwrap();
+    assert_eq!((&error["type"], &error["object"]["code"]), (&json!("ERROR"), &json!(410)));
+}
+
+#[tokio::test]
 async fn watch_from_a_compacted_revision_returns_410() {
     let hub = Hub::start().await;
     let a = hub.post(DATASETS, &dataset("a")).await.ok(201);
