@@ -12,7 +12,7 @@
 //! - [`commit_counter`], [`shutdown_checksum`]: detecting lost commits and catalog corruption.
 //! - [`checkpoints`]: bounding the catalog's write-ahead log, and reusing the catalog after a kill.
 //! - [`space`]: which new data fits on the disks.
-//! - [`upkeep`], [`retention`], [`sizes`]: bounding the log, the history and the audit log by bytes.
+//! - [`maintenance`], [`retention`], [`sizes`]: bounding the log, the history and the audit log by bytes.
 //! - [`health`]: stopping on disk failure.
 //! - [`database`]: opening SQLite files; [`vacuum`]: shrinking them.
 //! - [`replica`]: the same catalog for a store with an external log.
@@ -36,6 +36,7 @@ mod handover;
 pub mod health;
 mod log;
 mod machine;
+mod maintenance;
 mod marker;
 pub mod membership;
 pub mod node;
@@ -62,7 +63,6 @@ mod space;
 pub mod store;
 mod transport;
 mod types;
-mod upkeep;
 mod vacuum;
 mod wake;
 mod watch;

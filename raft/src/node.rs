@@ -33,7 +33,7 @@ use crate::store::{Consistency, Leadership, ListRequest, Listing, Store, StoreEr
 use crate::transport::{Network, PeerConnector, Peers};
 use crate::types::{Applied, Command};
 use crate::watch::{LocalWatch, Shared};
-use crate::{handover, propose, query, read, seed, upkeep};
+use crate::{handover, maintenance, propose, query, read, seed};
 
 /// How long a snapshot may take to be sent and installed: 2 GiB at 10 MiB/s, times three.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(600);
@@ -184,9 +184,9 @@ impl RaftStore {
             if !is_simulated() {
                 tasks.extend([
                     fluvial_runtime::spawn(handover::step_down_if_unreachable(Arc::clone(&inner))),
-                    fluvial_runtime::spawn(upkeep::bound_files(Arc::clone(&inner), log, catalog)),
-                    fluvial_runtime::spawn(upkeep::bound_records(Arc::clone(&inner))),
-                    fluvial_runtime::spawn(upkeep::verify_snapshot(Arc::clone(&inner))),
+                    fluvial_runtime::spawn(maintenance::bound_files(Arc::clone(&inner), log, catalog)),
+                    fluvial_runtime::spawn(maintenance::bound_records(Arc::clone(&inner))),
+                    fluvial_runtime::spawn(maintenance::verify_snapshot(Arc::clone(&inner))),
                 ]);
             }
             Ok(Self { inner, tasks: Arc::new(Tasks(Mutex::new(tasks))) })

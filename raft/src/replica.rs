@@ -27,7 +27,7 @@ use crate::schema::{self, StateRow, read_state, replace_rows, write_state};
 use crate::space::Space;
 use crate::store::{ListRequest, Listing, StoreError, Watch};
 use crate::watch::{LocalWatch, Shared};
-use crate::{audit_log, query, upkeep};
+use crate::{audit_log, maintenance, query};
 
 /// Changes between checks of the history's size: 1% of the default retention.
 const TRIM_INTERVAL: usize = 1000;
@@ -218,7 +218,7 @@ impl Replica {
         let mut revisions = self.revisions();
         let mut has_work = false;
         loop {
-            upkeep::next_round(&mut revisions, has_work).await;
+            maintenance::next_round(&mut revisions, has_work).await;
             let replica = self.clone();
             let tidied = blocking(move || replica.tidy()).await;
             has_work =
