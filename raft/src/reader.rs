@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use fluvial_base::store::{KeyValue, Revision, prefix_end};
+use fluvial_base::store::{Revision, prefix_end};
 use rusqlite::Connection;
 
-use crate::database::{signed, unsigned};
+use crate::database::signed;
 use crate::query;
 use crate::schema::{open_reader, read_state};
 
@@ -37,30 +37,6 @@ impl CatalogReader {
 
     pub fn value(&self, key: &str) -> rusqlite::Result<Option<Vec<u8>>> {
         Ok(query::get(&self.0, key)?.map(|kv| kv.value))
-    }
-
-    /// The entries that follow the key `after`, in order, until their values exceed `max_bytes`.
-    pub fn entries_after(&self, after: &str, max_bytes: usize) -> rusqlite::Result<Vec<KeyValue>> {
-        let mut statement = self.0.prepare_cached(
-            "SELECT CAST(key AS TEXT), value, create_revision, mod_revision FROM fv_objects WHERE key > ?1 ORDER BY key",
-        )?;
-        let mut rows = statement.query([after.as_bytes()])?;
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        while bytes <= max_bytes
-            && let Some(row) = rows.next()?
-        {
-            let revision = |column: usize| row.get(column).map(unsigned).map(Revision);
-            let entry = KeyValue {
-                key: row.get(0)?,
-                value: row.get(1)?,
-                create_revision: revision(2)?,
-                mod_revision: revision(3)?,
-            };
-            bytes += entry.value.len();
-            entries.push(entry);
-        }
-        Ok(entries)
     }
 
     /// The keys under `prefix` that were written or deleted after a revision; `None` if that history is gone.

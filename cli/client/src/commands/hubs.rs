@@ -23,6 +23,7 @@ use crate::output;
 /// The advice for a fleet that has no leader.
 pub const LOST_MAJORITY: &str = "if most hubs are lost for good, keep the data of the one that is left, and follow \
                                  \"After losing the majority\" in docs/guides/deploying-hubs.md";
+
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List the hubs of the fleet, with their versions and how many revisions each is behind.

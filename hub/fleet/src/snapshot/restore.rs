@@ -212,7 +212,7 @@ impl Restoring {
         let left_out = [EPOCH_KEY, RECOVERY_KEY, HUBS_BELOW].contains(&key)
             || key.starts_with(HUBS)
             || key.starts_with(KEY_REPORTS)
-|| key.starts_with(KEY_IDS)
+            || key.starts_with(KEY_IDS)
             // A rotation of the Secrets key is moot: all Secrets in a snapshot are encrypted with one key.
             || key == rotation_key(SharedKey::Secrets)
             // A token consumed after the snapshot would become valid again.
