@@ -22,7 +22,6 @@ pub mod row_filter;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
 
 use fluvial_base::memory::{Account, Reservation};
 use fluvial_base::text::plain;
@@ -269,7 +268,7 @@ impl QueryEngine {
                 Some(connection) => connection,
                 None => RestrictedConnection::open(&source.path(), &scope, files)?,
             };
-            connection.begin(Deadline { time: Instant::now() + limits.time, cancelled }, limits.value_bytes);
+            connection.begin(Deadline::after(limits.time, cancelled, source), limits.value_bytes);
             let mut is_explain = false;
             let result = select(&connection, &translation).and_then(|mut statement| {
                 is_explain = statement.is_explain() != 0;

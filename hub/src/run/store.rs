@@ -300,6 +300,10 @@ impl CatalogSource for HubStore {
             Self::Etcd(store) => store.catalog_generation(),
         }
     }
+
+    fn is_held_by_readers(&self) -> bool {
+        self.space().is_held_by_readers()
+    }
 }
 
 impl Membership for HubStore {

@@ -13,6 +13,11 @@ use thiserror::Error;
 pub trait CatalogSource: Send + Sync + 'static {
     fn path(&self) -> PathBuf;
     fn generation(&self) -> u64;
+
+    /// Whether long statements must end, because the write-ahead log that they hold is filling the disk.
+    fn is_held_by_readers(&self) -> bool {
+        false
+    }
 }
 
 /// Resource limits for queries.
@@ -49,20 +54,40 @@ impl Limits {
     }
 }
 
+/// How long a statement may run while readers keep the write-ahead log from being emptied.
+const TIME_ON_FULL_DISK: Duration = Duration::from_secs(1);
+
 /// When a statement must stop.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Deadline {
-    pub time: Instant,
-    pub cancelled: Arc<AtomicBool>,
+    started: Instant,
+    limit: Duration,
+    cancelled: Arc<AtomicBool>,
+    source: Option<Arc<dyn CatalogSource>>,
+    is_for_space: Arc<AtomicBool>,
 }
 
 impl Deadline {
+    pub fn after(limit: Duration, cancelled: Arc<AtomicBool>, source: Arc<dyn CatalogSource>) -> Self {
+        Self { limit, cancelled, source: Some(source), ..Self::passed() }
+    }
+
     pub fn passed() -> Self {
-        Self { time: Instant::now(), cancelled: Arc::default() }
+        let (cancelled, is_for_space) = Default::default();
+        Self { started: Instant::now(), limit: Duration::ZERO, cancelled, source: None, is_for_space }
     }
 
     pub fn has_passed(&self) -> bool {
-        self.cancelled.load(Ordering::Relaxed) || Instant::now() >= self.time
+        let elapsed = self.started.elapsed();
+        if elapsed > TIME_ON_FULL_DISK && self.source.as_ref().is_some_and(|source| source.is_held_by_readers()) {
+            self.is_for_space.store(true, Ordering::Relaxed);
+        }
+        self.is_for_space() || self.cancelled.load(Ordering::Relaxed) || elapsed >= self.limit
+    }
+
+    /// Whether the statement was stopped early, to let the hub empty its write-ahead log.
+    pub fn is_for_space(&self) -> bool {
+        self.is_for_space.load(Ordering::Relaxed)
     }
 }
 

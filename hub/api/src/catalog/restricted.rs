@@ -285,7 +285,11 @@ impl RestrictedConnection {
             rusqlite::Error::SqlInputError { msg, .. } => msg.clone(),
             other => other.to_string(),
         };
+        let is_for_space = self.deadline.lock().unwrap_or_else(PoisonError::into_inner).is_for_space();
         match error.sqlite_error_code() {
+            Some(ErrorCode::OperationInterrupted) if is_for_space => {
+                limit("the hub's disk is nearly full, and long statements keep it from freeing space".into())
+            }
             Some(ErrorCode::OperationInterrupted) => limit(format!("it ran for {:?}", limits.time)),
             Some(ErrorCode::TooBig) => limit(format!("a value or row has more than {} bytes", limits.value_bytes)),
             Some(ErrorCode::OutOfMemory) => limit("it needs too much memory".into()),

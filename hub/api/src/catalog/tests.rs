@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arrow_array::Array as _;
 use fluvial_kinds::kinds::cluster::CLOUD_LABEL;
@@ -365,4 +365,26 @@ async fn values_and_results_stay_within_their_users_memory() {
     assert_eq!(ask(&rows(100)).await.unwrap().rows, 100);
     assert!(matches!(ask(&rows(4000)).await, Err(QueryError::Memory(_))));
     assert_eq!(budget.used(), 0);
+}
+
+#[tokio::test]
+async fn a_filling_write_ahead_log_ends_long_statements_only() {
+    struct Held(Arc<File>);
+    impl CatalogSource for Held {
+        fn path(&self) -> PathBuf {
+            self.0.path()
+        }
+        fn generation(&self) -> u64 {
+            0
+        }
+        fn is_held_by_readers(&self) -> bool {
+            true
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let engine = QueryEngine::open(Arc::new(Held(engine_with(dir.path(), small()).1)), small());
+    let endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
+    let error = engine.query(endless, Format::Json, &RowFilter::All).await.err().unwrap();
+    assert!(error.to_string().contains("disk is nearly full"), "{error}");
+    assert!(text(&engine, "SELECT count(*) AS n FROM clusters", Format::Json).await.contains(r#"{"n":3}"#));
 }
