@@ -297,7 +297,8 @@ impl Components {
         let membership: Arc<dyn Membership> = Arc::new(store.clone());
         let peers = Arc::new(Peers::new(record.node_id, dialler.clone(), membership, public_addresses));
         let blocks = Blocks::open(&dir.blocks()).map_err(RunError::Blocks)?;
-        blocks.join_fleet(peers.clone(), shared.space());
+        let registry = Arc::new(Registry::default());
+        blocks.join_fleet(peers.clone(), registry.clone(), shared.space());
         let files = FileIndex::new(dir.file_index(), Arc::new(store.clone()), blocks.getter());
         let issuer = Issuer { keys: keys.clone(), objects: objects.clone(), clock: clock.clone(), lifetime };
         let denied = Arc::new(DenyList::default());
@@ -306,7 +307,7 @@ impl Components {
         let context = SessionContext {
             objects: objects.clone(),
             liveness: Arc::new(Liveness::default()),
-            registry: Arc::new(Registry::default()),
+            registry,
             secrets: SecretChanges::default(),
             rates: Rates::default(),
             blocks: blocks.clone(),
@@ -366,6 +367,7 @@ impl Components {
         let SessionContext { objects, peers, .. } = context;
         let own = OwnState {
             store: objects.store.clone(),
+            blocks: context.blocks.clone(),
             data_dir,
             credentials: credentials.clone(),
             trust_domain: trust_domain.clone(),

@@ -1,10 +1,12 @@
-//! The manifest block store: this hub's disk, falling back to other hubs on a miss.
+//! The manifest block store: this hub's disk, falling back to other hubs on a miss, and then to agents.
 //!
 //! Agents push a version's blocks before reporting its root. The hub's `views` list and compare trees from the blocks,
-//! and [`maintenance`] replicates blocks between hubs and garbage-collects them.
+//! and [`maintenance`] replicates blocks between hubs and garbage-collects them. [`repair`] restores the
+//! blocks that all hubs have lost.
 
 mod local;
 pub mod maintenance;
+mod repair;
 mod sweep;
 
 use std::collections::HashSet;
@@ -24,7 +26,9 @@ use tokio::runtime::Handle;
 
 use self::local::Local;
 pub(crate) use self::local::below;
+use self::repair::Repairs;
 use crate::peers::Peers;
+use crate::sessions::Registry;
 
 /// The largest accepted block: four times the size that `model::manifest` builds, so that manifests can move to larger
 /// blocks without a hub upgrade.
@@ -85,11 +89,27 @@ pub(crate) fn verify(name: &[u8], data: &[u8]) -> Result<(), BlockError> {
 }
 
 /// A handle to the blocks of one hub. Clones refer to the same blocks.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Blocks {
     local: Arc<Local>,
     /// Set at startup, once the peer client and the store exist.
-    fleet: Arc<OnceLock<(Arc<Peers>, Space)>>,
+    fleet: Arc<OnceLock<Fleet>>,
+    repairs: Arc<Repairs>,
+}
+
+/// Where missing blocks come from, and how much room the hubs have.
+struct Fleet {
+    peers: Arc<Peers>,
+    agents: Arc<Registry>,
+    space: Space,
+}
+
+/// Who is asked for a missing block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ask {
+    Hubs,
+    /// For blocks that a hub should have. Agents also have the blocks of listings that they never upload.
+    HubsAndAgents,
 }
 
 fn total_bytes(blocks: &[Bytes]) -> u64 {
@@ -103,13 +123,14 @@ impl Blocks {
     /// If the directory cannot be created.
     pub fn open(directory: &Path) -> Result<Self, BlockError> {
         let database = BlockDatabase::open(directory, Access::Exclusive)?;
-        Ok(Self { local: Arc::new(Local::new(database)), fleet: Arc::default() })
+        Ok(Self { local: Arc::new(Local::new(database)), fleet: Arc::default(), repairs: Arc::default() })
     }
 
-    /// Enables fetching missing blocks from other hubs, and refusing blocks for which the hubs have no room.
-    pub fn join_fleet(&self, peers: Arc<Peers>, space: Space) {
+    /// Enables fetching missing blocks from other hubs and from agents, and refusing blocks for which the hubs have no
+    /// room.
+    pub fn join_fleet(&self, peers: Arc<Peers>, agents: Arc<Registry>, space: Space) {
         // Set once at the start; a second call would change nothing.
-        let _ = self.fleet.set((peers, space));
+        let _ = self.fleet.set(Fleet { peers, agents, space });
     }
 
     /// Stores blocks of a namespace's manifests durably, in one transaction. An empty namespace has no limit.
@@ -117,7 +138,7 @@ impl Blocks {
     /// # Errors
     /// If the hubs or the namespace have no room, or the disk fails.
     pub async fn put(&self, blocks: Vec<Bytes>, namespace: String) -> Result<(), BlockError> {
-        if let Some((_, space)) = self.fleet.get() {
+        if let Some(Fleet { space, .. }) = self.fleet.get() {
             space.admit_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
         }
         let disk = fluvial_diagnostics::machine::disk(self.local.database.directory()).await;
@@ -149,13 +170,13 @@ impl Blocks {
         self.blocking(move |store| Ok(store.local.get(&hash)?)).await
     }
 
-    /// Reads a block locally, or fetches it from another hub and stores it.
+    /// Reads a block locally, or fetches it from another hub or an agent, and stores it.
     ///
     /// # Errors
     /// If the disk fails.
     pub async fn get(&self, hash: BlockHash) -> Result<Option<Bytes>, BlockError> {
         Ok(match self.get_local(hash).await? {
-            None => self.fetch_some(&mut vec![hash], "").await.0.pop(),
+            None => self.fetch_one(hash).await,
             here => here,
         })
     }
@@ -179,10 +200,16 @@ impl Blocks {
         .await
     }
 
-    /// Fetches blocks from other hubs, and stores them. Returns the blocks that were found, and whether they are stored.
+    /// Fetches a block that a reader needs. Other blocks are probably missing too, so it also asks for a repair.
+    async fn fetch_one(&self, hash: BlockHash) -> Option<Bytes> {
+        self.repairs.request();
+        self.fetch_some(&mut vec![hash], "", Ask::HubsAndAgents).await.0.pop()
+    }
+
+    /// Fetches blocks, and stores them. Returns the blocks that were found, and whether they are stored.
     /// It ends early when it has a few megabytes, and then leaves the rest in `wanted`.
-    async fn fetch_some(&self, wanted: &mut Vec<BlockHash>, namespace: &str) -> (Vec<Bytes>, bool) {
-        let Some((peers, space)) = self.fleet.get() else {
+    async fn fetch_some(&self, wanted: &mut Vec<BlockHash>, namespace: &str, ask: Ask) -> (Vec<Bytes>, bool) {
+        let Some(Fleet { peers, agents, space }) = self.fleet.get() else {
             wanted.clear();
             return (Vec::new(), true);
         };
@@ -190,6 +217,9 @@ impl Blocks {
         while !wanted.is_empty() && total_bytes(&found) < 4 * MAX_BLOCK_BYTES as u64 {
             let asked = &wanted[..at_once.min(wanted.len())];
             let mut sent = peers.blocks(asked).await;
+            if sent.is_empty() && ask == Ask::HubsAndAgents {
+                sent = self.repairs.ask_agents(agents, asked).await;
+            }
             let mut settled = HashSet::from([asked[0]]);
             sent.retain(|block| {
                 let hash = BlockHash::of(block);
@@ -215,8 +245,8 @@ impl Blocks {
         (found, stored.await.inspect_err(warn).is_ok())
     }
 
-    /// Fetches the blocks below `tops` that this hub lacks and other hubs have.
-    async fn fetch_missing(&self, tops: Vec<BlockHash>, namespace: &str) -> Result<(), BlockError> {
+    /// Fetches the blocks below `tops` that this hub lacks.
+    async fn fetch_missing(&self, tops: Vec<BlockHash>, namespace: &str, ask: Ask) -> Result<(), BlockError> {
         let mut seen: HashSet<BlockHash> = tops.iter().copied().collect();
         let mut waiting = tops;
         while !waiting.is_empty() {
@@ -233,7 +263,7 @@ impl Blocks {
             });
             let (mut children, mut missing) = look.await?;
             while !missing.is_empty() {
-                let (fetched, true) = self.fetch_some(&mut missing, namespace).await else { return Ok(()) };
+                let (fetched, true) = self.fetch_some(&mut missing, namespace, ask).await else { return Ok(()) };
                 children.extend(fetched.iter().flat_map(|block| below(block)));
             }
             waiting.extend(children.into_iter().filter(|child| seen.insert(*child)));
@@ -254,7 +284,7 @@ impl Blocks {
         if self.blocking(check).await? {
             return Ok(true);
         }
-        self.fetch_missing(vec![hash], namespace).await?;
+        self.fetch_missing(vec![hash], namespace, Ask::Hubs).await?;
         self.blocking(check).await
     }
 
@@ -278,6 +308,12 @@ impl Blocks {
         .await
     }
 
+    /// The datasets, as `NAMESPACE/NAME`, that had a version with lost blocks at the last repair. At most 100 are named.
+    #[must_use]
+    pub fn lost_manifests(&self) -> Vec<String> {
+        self.repairs.lost().clone()
+    }
+
     /// Moves the files of an earlier release into the database. Returns their number.
     async fn take_over(&self) -> Result<usize, BlockError> {
         self.blocking(|store| Ok(store.local.database.take_over()?)).await
@@ -287,7 +323,7 @@ impl Blocks {
     /// deleted.
     async fn sweep(&self, roots: sweep::Roots) -> Result<usize, BlockError> {
         self.take_over().await?;
-        self.fetch_missing(roots.stored.clone(), "").await?;
+        self.fetch_missing(roots.stored.clone(), "", Ask::Hubs).await?;
         self.blocking(move |store| Ok(sweep::sweep(&store.local, roots)?)).await
     }
 
@@ -296,7 +332,7 @@ impl Blocks {
         let (blocks, runtime) = (self.clone(), Handle::current());
         move |hash| match blocks.local.get(hash) {
             // Only a miss waits for the network.
-            Ok(None) => runtime.block_on(blocks.fetch_some(&mut vec![*hash], "")).0.pop(),
+            Ok(None) => runtime.block_on(blocks.fetch_one(*hash)),
             Ok(here) => here,
             Err(error) => {
                 tracing::warn!(%error, "a block cannot be read");

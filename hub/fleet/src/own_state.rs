@@ -9,9 +9,12 @@ use fluvial_model::health::Disk;
 use fluvial_proto::v1;
 use fluvial_raft::Store;
 
+use crate::blocks::Blocks;
+
 #[derive(Clone)]
 pub struct OwnState {
     pub store: Arc<dyn Store>,
+    pub blocks: Blocks,
     pub data_dir: PathBuf,
     pub credentials: Arc<Reloadable>,
     pub trust_domain: TrustDomain,
@@ -22,6 +25,7 @@ impl OwnState {
         let is_ready = self.store.failure().is_none() && self.store.confirmed_leadership().await.leader.is_some();
         let mut machine = machine::measure("", std::slice::from_ref(&self.data_dir), false).await;
         machine.room = self.store.space().room();
+        machine.lost_manifests = self.blocks.lost_manifests();
         let leaf = self.credentials.current().bundle.verified(&self.trust_domain);
         machine.certificate = leaf.ok().map(|leaf| (leaf.lifetime_start(), leaf.not_after));
         let (version, machine) = (machine.version.clone(), serde_json::json!(machine).to_string().into());

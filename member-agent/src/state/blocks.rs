@@ -17,6 +17,7 @@ use fluvial_proto::clients::{AgentServiceClient, RequestStream};
 use fluvial_proto::v1::{Block, BlockNames, BlockRequest};
 use fluvial_transfer::kept::BlockFetcher;
 use fluvial_transfer::{BlockStore, TransferError};
+use prost::Message as _;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -380,4 +381,19 @@ pub async fn fetch_with(
     let mut fetched = download(link, blocks, &more).await?;
     let first = fetched.remove(&hash).ok_or(Error::OtherBytes { block: hash })?;
     Ok((first, fetched.into_values().collect()))
+}
+
+/// Answers a hub that has lost blocks: an encoded [`Block`] with about a megabyte of those that are stored here.
+pub(crate) async fn find(blocks: BlockStore, names: BlockNames) -> Bytes {
+    let read = move || {
+        let hashes = names.hashes.iter().take(NAMES_PER_CALL).filter_map(|name| name[..].try_into().ok());
+        let found = hashes.filter_map(|hash| blocks.get(&BlockHash::from_bytes(hash)).ok().flatten());
+        let mut bytes = 0;
+        let fits = |block: &Bytes| {
+            bytes += block.len();
+            bytes <= 1 << 20
+        };
+        Block { more: found.take_while(fits).collect(), ..Block::default() }.encode_to_vec().into()
+    };
+    fluvial_runtime::spawn_blocking(read).await.unwrap_or_default()
 }

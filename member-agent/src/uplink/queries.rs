@@ -14,6 +14,7 @@ use crate::machine::platform::kubernetes::Kubernetes;
 use crate::machine::processes::{self, Processes};
 use crate::network::splices::Splices;
 use crate::peers::health::Inspector;
+use crate::state::blocks;
 use crate::state::identity::AgentFile;
 
 /// Maximum reply size in bytes.
@@ -62,6 +63,7 @@ pub(super) async fn answer(
             .map(|page| serde_json::json!(page).to_string().into()),
         (Some(Question::Inspect(request)), Some(files)) => files.inspections.answer(request).await,
         (Some(Question::SourceCall(call)), Some(files)) => files.writes.answer(call).await,
+        (Some(Question::FindBlocks(names)), Some(files)) => Ok(blocks::find(files.blocks(), names).await),
         (Some(Question::DescribeEndpoint(_)), Some(files)) => Ok(serde_json::json!(files.endpoint).to_string().into()),
         (Some(Question::DescribeMachine(_)), _) if let Some((inspector, agent)) = &machine => {
             Ok(serde_json::json!(Box::pin(inspector.describe(agent)).await).to_string().into())

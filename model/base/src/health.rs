@@ -30,6 +30,9 @@ pub struct Machine {
     /// Reported only by hubs, and not by those of earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub room: Option<Room>,
+    /// For a hub: the datasets that have a version whose manifest it lacks and cannot fetch. At most 100 are named.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost_manifests: Vec<String>,
     /// The machine's clock at the time of the answer.
     pub time: Timestamp,
     /// How far the machine's clock is ahead of the clock of the last process that forwarded this report.
@@ -154,6 +157,12 @@ impl Machine {
         let mut add = |severity, check, problem: String, advice: &str| {
             all.push(Finding { severity, subject: subject.to_owned(), check, problem, advice: advice.to_owned() });
         };
+        if !self.lost_manifests.is_empty() {
+            let problem = format!("it has lost parts of the manifests of {}", self.lost_manifests.join(", "));
+            let advice = "start the agents that have scanned or copied them; `fluvial dataset rescan` restores a \
+                          current version";
+            add(Error, "manifests", problem, advice);
+        }
         if self.version != version {
             let problem = format!("it runs version {}, and the hub {version}", self.version);
             add(Warning, "version", problem, "finish the upgrade: hubs first, then agents, then nodes");
@@ -276,6 +285,7 @@ mod tests {
         assert_eq!(sound().findings("s", "1"), []);
         for (machine, expected) in [
             (Machine { version: "0".into(), ..sound() }, (Warning, "version")),
+            (Machine { lost_manifests: vec!["team/d".into()], ..sound() }, (Error, "manifests")),
             (Machine { clock_offset_ms: -6_000, ..sound() }, (Warning, "clock")),
             (Machine { clock_offset_ms: 3_600_000, ..sound() }, (Error, "clock")),
             (Machine { time: at(80), ..sound() }, (Warning, "certificate")),

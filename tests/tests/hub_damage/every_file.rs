@@ -123,6 +123,33 @@ fn a_hub_answers_rightly_or_names_its_damaged_file() {
 }
 
 #[test]
+fn a_hub_gets_lost_manifests_back_from_an_agent() {
+    promised("hubs/manifest-repair");
+    let mut federation = fleet();
+    federation.api.run("dataset tag d v1");
+    fs::write(federation.folder().join("source/later.txt"), "more").unwrap();
+    federation.api.run("dataset rescan d --wait");
+    federation.stop_member("a");
+    federation.stop_hub(1);
+    fs::remove_dir_all(federation.hub_dir(1).join("blocks")).unwrap();
+    federation.run_hub(1);
+    let doctor = |api: &Api| String::from_utf8(api.command().arg("doctor").output().unwrap().stdout).unwrap();
+    wait_for(DEADLINE, "doctor to name the dataset", || {
+        let output = doctor(&federation.api);
+        if output.contains("manifests of default/d") { Ok(()) } else { Err(output) }
+    });
+
+    federation.run_member("a");
+    wait_for(DEADLINE, "the repair", || {
+        let output = doctor(&federation.api);
+        if output.contains("manifests of") { Err(output) } else { Ok(()) }
+    });
+    federation.stop_member("a");
+    let listed = federation.api.run("dataset ls d@v1");
+    assert!(listed.contains(NEEDLE) && !listed.contains("later.txt"), "{listed}");
+}
+
+#[test]
 fn an_agent_works_rightly_or_names_its_damaged_file() {
     let mut federation = fleet();
     federation.stop_member("a");

@@ -118,8 +118,9 @@ pub enum QueryError {
     #[error("invalid statement: {message}")]
     Sql { message: String },
     #[error(
-        "cannot list the files of {version}: {why}; `fluvial dataset rescan {dataset}` restores the manifest of the \
-         current version, and the condition dataset != '{dataset}' leaves them out"
+        "cannot list the files of {version}: {why}, and no connected agent has it. Start the agents that have scanned \
+         or copied the version, or restore a current version with `fluvial dataset rescan {dataset}`. To query the \
+         other datasets, add the condition dataset != '{dataset}'"
     )]
     Manifest { version: String, dataset: String, why: String },
     #[error("{running} statements are already running; waited {waited:?} for one to finish")]

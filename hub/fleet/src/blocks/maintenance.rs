@@ -25,17 +25,18 @@ use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::time::Instant;
 
+use super::repair::keep_repairing;
 use super::sweep::{DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
 use super::{BlockError, Blocks};
 
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
-const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(600);
 /// This many dropped versions start a sweep early.
 const WORTH_A_SWEEP: usize = 100;
 /// The minimum pause between two sweeps. After a slow sweep, the pause is [`PAUSE_FACTOR`] times the sweep's duration.
 const MIN_PAUSE: Duration = Duration::from_secs(60);
-const PAUSE_FACTOR: u32 = 50;
+pub(super) const PAUSE_FACTOR: u32 = 50;
 /// The maximum number of dropped versions to remember. The blocks of further versions stay for the long grace period of
 /// unreported blocks.
 const MAX_DROPPED: usize = 500_000;
@@ -46,9 +47,9 @@ const BEFORE: &[u8] = b"oot\":\"";
 /// Length of a root in hex digits.
 const DIGITS: usize = 64;
 
-/// Why a sweep failed.
+/// Why a sweep or a repair failed.
 #[derive(Debug, Error)]
-enum SweepError {
+pub(super) enum MaintenanceError {
     #[error("reading the store")]
     Store(#[from] StoreError),
     #[error("reading or removing blocks")]
@@ -112,6 +113,7 @@ pub fn run_maintenance(blocks: Blocks, objects: Objects) -> BoxFuture<'static, (
             keep_following(&objects, DataMigrate::INFO.prefix(), None, &dropped),
             keep_following(&objects, REPORTS.to_owned(), None, &dropped),
             keep_sweeping(&blocks, &objects, &dropped),
+            keep_repairing(&blocks, &objects),
         );
     })
 }
@@ -130,7 +132,7 @@ async fn follow(
     prefix: &str,
     replica: Option<&Blocks>,
     dropped: &Dropped,
-) -> Result<(), SweepError> {
+) -> Result<(), MaintenanceError> {
     let mut watch = objects.store.watch(prefix, objects.store.revision()).await?;
     loop {
         for event in watch.next().await? {
@@ -175,7 +177,7 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
 }
 
 /// Fetches the missing blocks of all versions and deletes unneeded blocks. Returns the number deleted.
-async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -> Result<usize, SweepError> {
+async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -> Result<usize, MaintenanceError> {
     let (mut stored, now) = (HashSet::new(), clock::for_deletions());
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {

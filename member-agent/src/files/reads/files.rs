@@ -128,6 +128,10 @@ impl Files {
         }
     }
 
+    pub(crate) fn blocks(&self) -> BlockStore {
+        self.trees.blocks.clone()
+    }
+
     /// Bytes served since startup, by where they came from.
     pub(crate) fn served_bytes(&self) -> [(&'static str, u64); 3] {
         [("cache", &self.cache_bytes), ("peer", &self.peer_bytes), ("source", &self.source_bytes)]

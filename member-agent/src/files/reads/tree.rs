@@ -32,7 +32,7 @@ impl Weighter<BlockHash, Arc<Node>> for ByEntries {
 /// The manifests of all versions.
 pub(super) struct Trees {
     link: HubLink,
-    blocks: BlockStore,
+    pub(super) blocks: BlockStore,
     nodes: Cache<BlockHash, Arc<Node>, ByEntries>,
 }
 
