@@ -118,7 +118,7 @@ impl Indexer {
         let is_intact =
             self.index.is_verified.load(Ordering::Acquire) || shutdown_checksum::open(path).unwrap_or(false);
         if !is_intact {
-            tracing::warn!("{} is damaged or was not closed cleanly, and will be rebuilt", path.display());
+            tracing::info!("rebuilding {}, which is normal after a crash or an upgrade", path.display());
         }
         self.index.is_verified.store(is_intact, Ordering::Release);
         is_intact
