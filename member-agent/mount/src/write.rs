@@ -10,6 +10,7 @@
 //! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged, and uploaded whole on close |
 //! | [`targets`] | combines several write targets, each at its path |
 //! | [`nodes`] | the inode table |
+//! | `path_locks` | orders the requests for one path |
 //! | [`bind_mounts`] | the inodes that pods' `subPath`s hold, for a successor |
 //! | [`fs`], `handlers` | FUSE request dispatch and handlers |
 //! | `backing` | passthrough to the files of engines |
@@ -32,6 +33,7 @@ pub mod fs;
 pub mod gate;
 mod handlers;
 pub mod nodes;
+mod path_locks;
 mod read_order;
 pub mod s3;
 pub mod spec;

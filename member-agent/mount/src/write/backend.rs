@@ -219,6 +219,12 @@ pub trait OpenFile: Send + Sync {
     /// If the backend fails.
     fn attr(&self) -> io::Result<Attr>;
 
+    /// Opens the same file again, even if it has no name any more.
+    ///
+    /// # Errors
+    /// If the backend fails.
+    fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
+
     /// The underlying file, if the kernel may read it directly (FUSE passthrough).
     fn for_passthrough(&self) -> Option<&File> {
         None

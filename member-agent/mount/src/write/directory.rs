@@ -409,6 +409,16 @@ impl OpenFile for Open {
         attr(&fstat(&self.file)?)
     }
 
+    fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
+        if !how.write && !how.truncate {
+            return Ok(self);
+        }
+        let path = by_number(&self.file);
+        let file = File::options().read(true).write(true).truncate(how.truncate).open(&path)?;
+        let append = how.append.then(|| File::options().append(true).open(&path)).transpose()?;
+        Ok(Arc::new(Self { file, append, reads: None, passthrough: self.passthrough }))
+    }
+
     fn for_passthrough(&self) -> Option<&File> {
         self.passthrough.then_some(&self.file)
     }

@@ -33,6 +33,7 @@ use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Effect;
 pub use crate::write::handlers::WritableFsProbe;
 use crate::write::handlers::{BLOCK_SIZE, Opened, Shared, answer, create_attrs, open_mode, set, text};
+use crate::write::path_locks::Lock;
 use crate::write::targets::WriteTargets;
 
 /// Maximum size of one read or write.
@@ -154,11 +155,12 @@ impl WritableFs {
         let name = text(name);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
-            let done = shared.with_paths(|| {
-                let name = name?;
-                shared.changed(remove(&shared.targets(), &shared.child(parent, &name)?))?;
-                shared.nodes().removed(parent.0, &name);
-                Ok(())
+            let done = name.and_then(|name| {
+                shared.at_name((parent, &name), Lock::Exclusive, |path| {
+                    shared.changed(remove(&shared.targets(), path))?;
+                    shared.nodes().removed(parent.0, &name);
+                    Ok(())
+                })
             });
             respond!(reply, done, |()| reply.ok());
         });
@@ -193,9 +195,8 @@ impl Filesystem for WritableFs {
         let name = text(name);
         let reply = self.requests.track(req, &[], reply);
         self.call([parent], reply, move |shared, reply| {
-            let found = shared.with_paths(|| {
-                let name = name?;
-                shared.enter(parent, &name, &shared.child(parent, &name)?)
+            let found = name.and_then(|name| {
+                shared.at_name((parent, &name), Lock::Shared, |path| shared.enter(parent, &name, path))
             });
             respond_entry(shared, reply, found);
             shared.shrink_inode_table();
@@ -209,7 +210,7 @@ impl Filesystem for WritableFs {
     fn getattr(&self, req: &Request, ino: INodeNo, fh: Option<FileHandle>, reply: ReplyAttr) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let attr = shared.with_paths(|| shared.attr(ino, fh));
+            let attr = shared.attr(ino, fh);
             respond!(reply, attr, |attr: FileAttr| reply.attr(&shared.attr_ttl(), &attr));
         });
     }
@@ -236,7 +237,7 @@ impl Filesystem for WritableFs {
         let changes = Changes { mode, user, group, size, accessed: set(accessed), modified: set(modified) };
         let reply = self.requests.track(req, &[ino], reply);
         self.gated_call(Some(Effect::Changes), [ino], reply, move |shared, reply| {
-            let done = shared.with_paths(|| shared.changed(shared.change(ino, fh, &changes)));
+            let done = shared.changed(shared.change(ino, fh, &changes));
             respond!(reply, done, |attr: FileAttr| reply.attr(&Duration::ZERO, &attr));
         });
     }
@@ -244,7 +245,7 @@ impl Filesystem for WritableFs {
     fn readlink(&self, req: &Request, ino: INodeNo, reply: ReplyData) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let target = shared.with_paths(|| shared.targets().read_link(&shared.path(ino)?));
+            let target = shared.read_link(ino);
             respond!(reply, target, |target: String| reply.data(target.as_bytes()));
         });
     }
@@ -266,13 +267,9 @@ impl Filesystem for WritableFs {
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
-            let made = shared.with_paths(|| {
-                let name = name?;
-                let path = shared.child(parent, &name)?;
-                let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
-                shared.changed(shared.targets().create(&path, attrs, how)?.flush())?;
-                shared.enter(parent, &name, &path)
-            });
+            let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
+            let make = |targets: &WriteTargets, path: &RelativePath| targets.create(path, attrs, how)?.flush();
+            let made = name.and_then(|name| shared.make((parent, &name), make));
             respond_entry(shared, reply, made);
         });
     }
@@ -281,12 +278,8 @@ impl Filesystem for WritableFs {
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
-            let made = shared.with_paths(|| {
-                let name = name?;
-                let path = shared.child(parent, &name)?;
-                shared.changed(shared.targets().make_directory(&path, attrs))?;
-                shared.enter(parent, &name, &path)
-            });
+            let made =
+                name.and_then(|name| shared.make((parent, &name), |targets, path| targets.make_directory(path, attrs)));
             respond_entry(shared, reply, made);
         });
     }
@@ -303,15 +296,13 @@ impl Filesystem for WritableFs {
         let (name, target, attrs) = (text(link_name), target.as_os_str().to_owned(), create_attrs(req, 0o777, 0));
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
-            let made = shared.with_paths(|| {
-                let name = name?;
-                let path = shared.child(parent, &name)?;
+            let make = |targets: &WriteTargets, path: &RelativePath| {
                 let target = target.to_str().ok_or_else(|| errno(libc::EILSEQ))?;
                 // Refuse an invalid link now, or it would fail the next scan of the sources.
-                check_link(&path, target).map_err(|_| errno(libc::EPERM))?;
-                shared.changed(shared.targets().make_link(&path, target, attrs))?;
-                shared.enter(parent, &name, &path)
-            });
+                check_link(path, target).map_err(|_| errno(libc::EPERM))?;
+                targets.make_link(path, target, attrs)
+            };
+            let made = name.and_then(|name| shared.make((parent, &name), make));
             respond_entry(shared, reply, made);
         });
     }
@@ -349,7 +340,7 @@ impl Filesystem for WritableFs {
         let reply = self.requests.track(req, changes, reply);
         let effect = (how.write || how.truncate).then_some(Effect::OpensForWriting);
         self.gated_call(effect, [ino], reply, move |shared, reply| {
-            let opened = shared.with_paths(|| shared.open(ino, how));
+            let opened = shared.open(ino, how);
             let close = |opened: Opened| shared.release(ino, opened.handle);
             respond!(reply, opened, |opened| respond_opened(reply, opened), close);
         });
@@ -368,7 +359,7 @@ impl Filesystem for WritableFs {
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::OpensForWriting), [parent], reply, move |shared, reply| {
-            let made = shared.with_paths(|| shared.create(parent, &name?, attrs, open_mode(OpenFlags(flags))));
+            let made = name.and_then(|name| shared.create(parent, &name, attrs, open_mode(OpenFlags(flags))));
             match (made, reply.take()) {
                 (Ok((attr, Opened { handle, flags, backing: None })), Some(reply)) => {
                     reply.created(&Duration::ZERO, &attr, shared.generation, handle, flags);
@@ -476,7 +467,7 @@ impl Filesystem for WritableFs {
     fn readdir(&self, req: &Request, ino: INodeNo, fh: FileHandle, offset: u64, reply: ReplyDirectory) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let listed = shared.with_paths(|| shared.listed(ino, fh, offset));
+            let listed = shared.listed(ino, fh, offset);
             let Some(mut reply) = reply.take() else {
                 // The handle may have been released meanwhile.
                 shared.directories.lock().unwrap_or_else(PoisonError::into_inner).remove(&fh.0);
@@ -500,7 +491,7 @@ impl Filesystem for WritableFs {
     fn fsyncdir(&self, req: &Request, ino: INodeNo, _fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
-            let done = shared.with_paths(|| shared.targets().sync_directory(&shared.path(ino)?));
+            let done = shared.at(ino, Lock::Shared, |path| shared.targets().sync_directory(path));
             respond!(reply, done, |()| reply.ok());
         });
     }

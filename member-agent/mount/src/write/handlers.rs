@@ -25,6 +25,7 @@ use crate::write::backing::{self, Backing, Registrar};
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Gate;
 use crate::write::nodes::{Nodes, bad_path};
+use crate::write::path_locks::{Lock, PathLocks};
 use crate::write::targets::WriteTargets;
 
 /// The preferred I/O size reported to programs.
@@ -49,8 +50,7 @@ pub(super) struct Shared {
     /// Replaced when the dataset's sources or credentials change. Open files keep the old write targets.
     targets: RwLock<Arc<WriteTargets>>,
     nodes: Mutex<Nodes>,
-    /// Read-locked by path operations; write-locked by directory renames.
-    paths: RwLock<()>,
+    paths: PathLocks,
     /// Distinguishes this process's inodes and handles from a predecessor's, which the kernel may still hold.
     pub(super) generation: Generation,
     pub(super) directories: Mutex<HashMap<u64, Arc<Vec<Listed>>>>,
@@ -98,7 +98,7 @@ impl WritableFsProbe {
 
     /// Switches to the write targets of a cutover. Open files stay readable, but their names now lead to other files.
     pub fn cut_over(&self, targets: WriteTargets) {
-        let _paths = self.0.paths.write().unwrap_or_else(PoisonError::into_inner);
+        let _paths = self.0.paths.lock(&[RelativePath::root()], Lock::Exclusive);
         self.replace(targets);
         self.0.nodes().detach_open_files();
     }
@@ -133,7 +133,7 @@ impl Shared {
             generation: Generation(generation),
             targets: RwLock::new(Arc::new(targets)),
             nodes: Mutex::new(if is_successor { Nodes::of_successor(generation) } else { Nodes::default() }),
-            paths: RwLock::default(),
+            paths: PathLocks::default(),
             directories: Mutex::default(),
             written: Mutex::default(),
             next_handle: AtomicU64::new((generation << 32) + 1),
@@ -159,18 +159,49 @@ impl Shared {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn path(&self, ino: INodeNo) -> Done<RelativePath> {
-        self.nodes().path(ino.0)
+    /// Runs `call` with the paths that `resolve` finds, while they are locked.
+    fn locked<T, const N: usize>(
+        &self,
+        lock: Lock,
+        resolve: impl Fn(&Nodes) -> Done<[RelativePath; N]>,
+        call: impl FnOnce(&[RelativePath; N]) -> Done<T>,
+    ) -> Done<T> {
+        loop {
+            let paths = resolve(&self.nodes())?;
+            let _guard = self.paths.lock(&paths, lock);
+            // An earlier request may have moved them meanwhile.
+            let is_current = resolve(&self.nodes())? == paths;
+            if is_current {
+                return call(&paths);
+            }
+        }
     }
 
-    pub(super) fn child(&self, parent: INodeNo, name: &str) -> Done<RelativePath> {
-        self.nodes().path(parent.0)?.join(name).map_err(|error| bad_path(&error))
+    /// Runs `call` with the locked path of an inode.
+    pub(super) fn at<T>(&self, ino: INodeNo, lock: Lock, call: impl FnOnce(&RelativePath) -> Done<T>) -> Done<T> {
+        self.locked(lock, |nodes| Ok([nodes.path(ino.0)?]), |[path]| call(path))
     }
 
-    /// Runs `call` with directory renames blocked, so that paths stay valid.
-    pub(super) fn with_paths<T>(&self, call: impl FnOnce() -> Done<T>) -> Done<T> {
-        let _paths = self.paths.read().unwrap_or_else(PoisonError::into_inner);
-        call()
+    /// Runs `call` with the locked path of a name in a directory.
+    pub(super) fn at_name<T>(
+        &self,
+        (parent, name): (INodeNo, &str),
+        lock: Lock,
+        call: impl FnOnce(&RelativePath) -> Done<T>,
+    ) -> Done<T> {
+        self.locked(lock, |nodes| Ok([child(nodes, parent, name)?]), |[path]| call(path))
+    }
+
+    /// Creates an entry with `make`, and gives it an inode.
+    pub(super) fn make(
+        &self,
+        (parent, name): (INodeNo, &str),
+        make: impl FnOnce(&WriteTargets, &RelativePath) -> Done<()>,
+    ) -> Done<FileAttr> {
+        self.at_name((parent, name), Lock::Exclusive, |path| {
+            self.changed(make(&self.targets(), path))?;
+            self.enter(parent, name, path)
+        })
     }
 
     /// Signals a write if the operation succeeded.
@@ -193,31 +224,46 @@ impl Shared {
             let nodes = self.nodes();
             fh.and_then(|fh| nodes.handle(ino.0, fh.0)).or_else(|| nodes.any_handle(ino.0))
         };
-        match handle {
-            Some(file) => Ok(file_attr(ino.0, &file.attr()?)),
-            None => Ok(file_attr(ino.0, &self.targets().stat(&self.path(ino)?)?)),
-        }
+        let stat = |[path]: &[RelativePath; 1]| match self.targets().stat(path) {
+            attr if self.nodes().is_gone(ino.0) => self.as_replacement(ino, attr),
+            attr => attr,
+        };
+        let attr = match handle {
+            Some(file) => file.attr(),
+            None => self.locked(Lock::Shared, |nodes| Ok([nodes.last_path(ino.0)?]), stat),
+        };
+        Ok(file_attr(ino.0, &attr?))
+    }
+
+    /// Accepts the attributes of a file that has replaced an inode since the kernel looked it up. The kernel repeats a
+    /// call only once after `ESTALE`, which is not enough for a file that is replaced again and again.
+    fn as_replacement(&self, ino: INodeNo, attr: Done<Attr>) -> Done<Attr> {
+        attr.ok().filter(|attr| Some(attr.kind) == self.nodes().kind(ino.0)).ok_or_else(|| errno(libc::ESTALE))
+    }
+
+    pub(super) fn read_link(&self, ino: INodeNo) -> Done<String> {
+        self.locked(Lock::Shared, |nodes| Ok([nodes.last_path(ino.0)?]), |[path]| self.targets().read_link(path))
     }
 
     pub(super) fn change(&self, ino: INodeNo, fh: Option<FileHandle>, changes: &Changes) -> Done<FileAttr> {
-        let handle = {
-            let nodes = self.nodes();
-            nodes.check_attached(ino.0)?;
-            let given = match fh {
-                Some(fh) if changes.size.is_some() => nodes.handle(ino.0, fh.0),
-                _ => None,
+        let is_directory = self.nodes().kind(ino.0) == Some(Kind::Directory);
+        let change = |[path]: &[RelativePath; 1]| {
+            let (given, is_gone) = {
+                let nodes = self.nodes();
+                nodes.check_attached(ino.0)?;
+                (fh.filter(|_| changes.size.is_some()).and_then(|fh| nodes.handle(ino.0, fh.0)), nodes.is_gone(ino.0))
             };
-            given.or_else(|| if nodes.is_gone(ino.0) { nodes.any_handle(ino.0) } else { None })
+            let file = match given {
+                Some(file) => file,
+                None if is_gone => self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?,
+                None => return self.targets().change(path, changes),
+            };
+            file.change(changes)?;
+            fh.into_iter().for_each(|fh| self.mark_written(fh.0));
+            Ok(())
         };
-        match handle {
-            Some(file) => {
-                file.change(changes)?;
-                if let Some(fh) = fh {
-                    self.mark_written(fh.0);
-                }
-            }
-            None => self.targets().change(&self.path(ino)?, changes)?,
-        }
+        let lock = if is_directory { Lock::Shared } else { Lock::Exclusive };
+        self.locked(lock, |nodes| path_of_file(nodes, ino), change)?;
         self.attr(ino, fh)
     }
 
@@ -259,12 +305,23 @@ impl Shared {
     }
 
     pub(super) fn open(&self, ino: INodeNo, how: OpenMode) -> Done<Opened> {
-        self.nodes().check_attached(ino.0)?;
-        let file = if self.nodes().is_gone(ino.0) {
-            // An unlinked but open file, reopened through `/proc/PID/fd`.
-            self.nodes().any_handle(ino.0).ok_or_else(|| errno(libc::ESTALE))?
-        } else {
-            self.targets().open(&self.path(ino)?, how)?
+        self.locked(Lock::Exclusive, |nodes| path_of_file(nodes, ino), |[path]| self.open_at(ino, path, how))
+    }
+
+    fn open_at(&self, ino: INodeNo, path: &RelativePath, how: OpenMode) -> Done<Opened> {
+        let (is_gone, open) = {
+            let nodes = self.nodes();
+            nodes.check_attached(ino.0)?;
+            (nodes.is_gone(ino.0), nodes.any_handle(ino.0))
+        };
+        let file = match open {
+            _ if !is_gone => self.targets().open(path, how)?,
+            Some(file) => file.reopen(how)?,
+            None if how.write || how.truncate => return Err(errno(libc::ESTALE)),
+            None => {
+                self.as_replacement(ino, self.targets().stat(path))?;
+                self.targets().open(path, how)?
+            }
         };
         if let Some(notifier) = self.notifier.get()
             && self.targets().is_engine()
@@ -283,11 +340,13 @@ impl Shared {
         attrs: CreateAttrs,
         how: OpenMode,
     ) -> Done<(FileAttr, Opened)> {
-        let file = self.targets().create(&self.child(parent, name)?, attrs, how)?;
-        let attr = file.attr()?;
-        let number = self.nodes().enter(parent.0, name, &attr);
-        let opened = self.add(number, file, OpenMode { truncate: true, ..how })?;
-        Ok((file_attr(number, &attr), opened))
+        self.at_name((parent, name), Lock::Exclusive, |path| {
+            let file = self.targets().create(path, attrs, how)?;
+            let attr = file.attr()?;
+            let number = self.nodes().enter(parent.0, name, &attr);
+            let opened = self.add(number, file, OpenMode { truncate: true, ..how })?;
+            Ok((file_attr(number, &attr), opened))
+        })
     }
 
     pub(super) fn file(&self, ino: INodeNo, fh: FileHandle) -> Done<Arc<dyn OpenFile>> {
@@ -343,21 +402,12 @@ impl Shared {
         (to, new_name): (INodeNo, &str),
         replace: bool,
     ) -> Done<()> {
-        let kind = {
-            let nodes = self.nodes();
-            let number = nodes.inode_number(parent.0, name, 0);
-            nodes.kind(number)
-        };
-        let moved = || {
-            self.targets().rename(&self.child(parent, name)?, &self.child(to, new_name)?, replace)?;
+        let resolve = |nodes: &Nodes| Ok([child(nodes, parent, name)?, child(nodes, to, new_name)?]);
+        self.locked(Lock::Exclusive, resolve, |[old_path, new_path]| {
+            self.targets().rename(old_path, new_path, replace)?;
             self.nodes().renamed(parent.0, name, to.0, new_name);
             Ok(())
-        };
-        if kind == Some(Kind::File) {
-            return self.with_paths(moved);
-        }
-        let _paths = self.paths.write().unwrap_or_else(PoisonError::into_inner);
-        moved()
+        })
     }
 
     pub(super) fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
@@ -368,7 +418,7 @@ impl Shared {
         {
             return Ok(listed.clone());
         }
-        let listed = Arc::new(self.targets().list(&self.path(ino)?)?);
+        let listed = Arc::new(self.at(ino, Lock::Shared, |path| self.targets().list(path))?);
         directories().insert(fh.0, listed.clone());
         Ok(listed)
     }
@@ -401,6 +451,21 @@ impl Shared {
             let _ = notifier.inval_entry(INodeNo(parent), OsStr::new(&*name));
         }
         self.forgetting.store(false, Ordering::Release);
+    }
+}
+
+fn child(nodes: &Nodes, parent: INodeNo, name: &str) -> Done<RelativePath> {
+    nodes.path(parent.0)?.join(name).map_err(|error| bad_path(&error))
+}
+
+/// The path to lock for a request on a file. An open file whose directory is gone too has none, and gets a name that
+/// stands for its inode.
+fn path_of_file(nodes: &Nodes, ino: INodeNo) -> Done<[RelativePath; 1]> {
+    match nodes.last_path(ino.0) {
+        Err(_) if nodes.is_gone(ino.0) && nodes.any_handle(ino.0).is_some() => {
+            Ok([child(nodes, INodeNo::ROOT, &format!(".inode-{}", ino.0))?])
+        }
+        path => Ok([path?]),
     }
 }
 

@@ -34,6 +34,9 @@ struct Node {
     detached: bool,
     /// The inode's open handles.
     handles: Vec<(u64, Arc<dyn OpenFile>)>,
+    /// The file of an inode that is gone, after its last close. The kernel may still open an inode that it has looked up
+    /// before, and forgets it at once otherwise.
+    last_file: Option<Arc<dyn OpenFile>>,
 }
 
 /// The inode table.
@@ -87,6 +90,7 @@ impl Nodes {
             gone: false,
             detached: false,
             handles: Vec::new(),
+            last_file: None,
         };
         self.by_number.insert(bound.number, node);
     }
@@ -120,6 +124,19 @@ impl Nodes {
         }
         names.reverse();
         RelativePath::parse(&names.join("/")).map_err(|error| bad_path(&error))
+    }
+
+    /// Like [`Self::path`], but a file that was unlinked or replaced keeps its last path.
+    ///
+    /// # Errors
+    /// `ESTALE` if the inode is unknown, or a directory that was removed.
+    pub fn last_path(&self, number: u64) -> io::Result<RelativePath> {
+        match self.by_number.get(&number) {
+            Some(node) if node.gone && node.kind != Kind::Directory => {
+                self.path(node.parent)?.join(&node.name).map_err(|error| bad_path(&error))
+            }
+            _ => self.path(number),
+        }
     }
 
     /// Whether an inode was unlinked or replaced.
@@ -170,6 +187,7 @@ impl Nodes {
             gone: false,
             detached: false,
             handles: Vec::new(),
+            last_file: None,
         };
         self.by_number.insert(number, node);
         self.by_place.insert(place, number);
@@ -241,8 +259,8 @@ impl Nodes {
     /// backing file as the existing ones.
     ///
     /// # Errors
-    /// `ESTALE` if the existing handles read a file that has since been replaced, which makes the kernel look the path
-    /// up again.
+    /// `ESTALE` if the existing handles have another file open, because the new handle would share their pages. The
+    /// kernel then looks the path up again.
     pub(super) fn backing(
         &mut self,
         number: u64,
@@ -252,7 +270,7 @@ impl Nodes {
         let Some(node) = self.by_number.get(&number) else { return Ok(None) };
         if node.handles.is_empty() {
             self.backings.extend(offered.map(|backing| (number, backing.clone())));
-        } else if self.backings.contains_key(&number) && identity != Some(node.identity) {
+        } else if identity.map_or(self.backings.contains_key(&number), |identity| identity != node.identity) {
             return Err(errno(libc::ESTALE));
         }
         Ok(self.backings.get(&number).cloned())
@@ -286,7 +304,8 @@ impl Nodes {
     /// The open file behind the most recent of an inode's handles.
     #[must_use]
     pub fn any_handle(&self, number: u64) -> Option<Arc<dyn OpenFile>> {
-        self.by_number.get(&number)?.handles.last().map(|(_, file)| file.clone())
+        let node = self.by_number.get(&number)?;
+        node.handles.last().map(|(_, file)| file).or(node.last_file.as_ref()).cloned()
     }
 
     /// Removes a closed handle from its inode, and returns the handle's file.
@@ -296,6 +315,7 @@ impl Nodes {
         let (_, file) = node.handles.swap_remove(at);
         if node.handles.is_empty() {
             self.backings.remove(&number);
+            node.last_file = (node.gone && !node.detached).then(|| file.clone());
         }
         self.drop_if_unknown(number);
         Some(file)

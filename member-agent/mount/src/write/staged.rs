@@ -22,7 +22,7 @@ use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
 use crate::files::read_file;
-use crate::write::backend::{Attr, Changes, Kind, OpenFile, Time, errno};
+use crate::write::backend::{Attr, Changes, Kind, OpenFile, OpenMode, Time, errno};
 use crate::write::staging::{Staging, Unfinished};
 
 /// The unit in which a file is staged.
@@ -443,6 +443,13 @@ impl OpenFile for Staged {
             modified: content.modified,
             changed: content.modified,
         })
+    }
+
+    fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
+        if how.truncate {
+            self.truncate()?;
+        }
+        Ok(self)
     }
 
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
