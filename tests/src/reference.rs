@@ -1,7 +1,7 @@
 //! A minimal in-memory file system, the reference model for mount tests.
 //!
 //! Files are named `a`, `b` and `c`, and symlinks `l` and `m`, so no path traverses a symlink. Results and errors
-//! follow POSIX and Linux. Backend restrictions ([`Limits`]) are modelled too.
+//! follow POSIX and Linux.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 pub const SLOTS: usize = 3;
 
 const ENOENT: i32 = 2;
-const EXDEV: i32 = 18;
 const EEXIST: i32 = 17;
 const ENOTDIR: i32 = 20;
 const EISDIR: i32 = 21;
@@ -55,13 +54,6 @@ pub enum Op {
 /// An operation's result: the bytes read, if any, or an errno.
 pub type Outcome = Result<Vec<u8>, i32>;
 
-/// A backend's restrictions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// Whether non-empty directories can be renamed.
-    pub directories_move: bool,
-}
-
 /// An entry's observable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EntryState {
@@ -84,20 +76,14 @@ struct File {
 }
 
 /// The file system.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Reference {
-    limits: Limits,
     entries: BTreeMap<Path, Entry>,
     files: Vec<File>,
     slots: [Option<usize>; SLOTS],
 }
 
 impl Reference {
-    /// An empty file system.
-    pub fn new(limits: Limits) -> Self {
-        Self { limits, entries: BTreeMap::new(), files: Vec::new(), slots: [None; SLOTS] }
-    }
-
     /// All entries.
     pub fn shown(&self) -> BTreeMap<Path, EntryState> {
         let shown = |entry: &Entry| match entry {
@@ -267,9 +253,6 @@ impl Reference {
             (true, Some(_)) => return Err(ENOTDIR),
             (false, Some(Entry::Directory)) => return Err(EISDIR),
             (false, Some(_)) => {}
-        }
-        if directory(source) && !self.limits.directories_move && !self.is_empty(from) {
-            return Err(EXDEV);
         }
         if directory(self.entries.get(to)) && !self.is_empty(to) {
             return Err(ENOTEMPTY);

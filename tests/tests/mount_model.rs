@@ -14,7 +14,7 @@ use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 use fluvial_tests::promise::promised;
-use fluvial_tests::reference::{EntryState, Limits, Op, Outcome, Path, Reference, SLOTS};
+use fluvial_tests::reference::{EntryState, Op, Outcome, Path, Reference, SLOTS};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
@@ -156,7 +156,7 @@ fn short(shown: &BTreeMap<Path, EntryState>) -> Vec<String> {
     shown.iter().map(text).collect()
 }
 
-fn compare(kind: HomeKind, limits: Limits, cases: u32, length: usize) {
+fn compare(kind: HomeKind, cases: u32, length: usize) {
     let minio = (kind == HomeKind::Bucket).then(Minio::start);
     let up = Up::start(1, &["a"]);
     writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
@@ -176,7 +176,7 @@ fn compare(kind: HomeKind, limits: Limits, cases: u32, length: usize) {
     let done = TestRunner::new(config).run(&prop::collection::vec(op(), length), |ops| {
         let directory = mount.directory.join(format!("case-{}", ended.borrow().len()));
         fs::create_dir(&directory).unwrap();
-        let mut reference = Reference::new(limits);
+        let mut reference = Reference::default();
         let mut real = Real { directory: directory.clone(), slots: [const { None }; SLOTS] };
         ended.borrow_mut().push((directory, reference.clone()));
         for (step, op) in ops.iter().enumerate() {
@@ -215,11 +215,11 @@ fn rand_seed() -> u64 {
 #[test]
 fn mounted_folder_matches_the_reference_model() {
     promised("writable-mounts/local-rename");
-    compare(HomeKind::Folder, Limits { directories_move: true }, 20, 60);
+    compare(HomeKind::Folder, 20, 60);
 }
 
 #[test]
-fn mounted_bucket_matches_the_reference_model_except_directory_renames() {
+fn mounted_bucket_matches_the_reference_model() {
     promised("writable-mounts/s3-rename");
-    compare(HomeKind::Bucket, Limits { directories_move: false }, 4, 40);
+    compare(HomeKind::Bucket, 4, 40);
 }

@@ -3,6 +3,8 @@
 //! An agent restart (upgrade or crash) only delays reads: requests wait for the next connection, and incomplete files
 //! are reopened on it. Complete files are read directly, with or without an agent.
 
+mod objects;
+
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -20,6 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
 
+pub use self::objects::RemoteObjects;
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::fs::MAX_READ_BYTES;
 use crate::readahead::Readahead;
@@ -69,6 +72,8 @@ pub struct Client {
     abandoned: AtomicBool,
     /// Whether the connected agent supports [`FromMount::Locate`].
     locates: AtomicBool,
+    /// Whether the connected agent supports [`FromMount::OpenObject`].
+    opens_objects: AtomicBool,
     pending: Mutex<HashMap<u64, oneshot::Sender<Answer>>>,
     requests: AtomicU64,
     links: AtomicU64,
@@ -85,6 +90,7 @@ impl Client {
             link: watch::Sender::new(None),
             abandoned: AtomicBool::new(false),
             locates: AtomicBool::new(false),
+            opens_objects: AtomicBool::new(false),
             pending: Mutex::default(),
             requests: AtomicU64::new(1),
             links: AtomicU64::new(1),
@@ -101,10 +107,10 @@ impl Client {
         self.runtime.spawn(async move { client.repin_complete(&link).await });
     }
 
-    /// Records whether the agent supports locating files, as its welcome message says. The setting lasts for one
-    /// connection.
-    pub fn set_locates(&self, locates: bool) {
+    /// Records which requests the agent supports, as its welcome message says. The settings last for one connection.
+    pub fn set_features(&self, locates: bool, opens_objects: bool) {
         self.locates.store(locates, Ordering::SeqCst);
+        self.opens_objects.store(opens_objects, Ordering::SeqCst);
     }
 
     fn complete(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Complete>>> {
@@ -139,7 +145,7 @@ impl Client {
 
     /// Drops the connection. Pending requests retry on the next one.
     pub fn disconnected(&self) {
-        self.set_locates(false);
+        self.set_features(false, false);
         self.link.send_replace(None);
         self.pending().clear();
     }

@@ -5,11 +5,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_engine::CachedFile;
+
+/// How long a call waits for an unavailable source before it fails.
+pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Where the contents of files come from.
 #[async_trait]
@@ -33,6 +37,13 @@ pub trait Files: Send + Sync + 'static {
 
     /// Prefetches files that will be opened soon. Does not wait for them, and ignores failures.
     async fn prefetch_files(&self, root: Root, paths: Vec<RelativePath>);
+}
+
+/// The agent's cache, as a writable mount of a bucket uses it.
+#[async_trait]
+pub trait ObjectCache: Send + Sync + 'static {
+    /// Opens the file at a path of the dataset, if the cache can prove that it has the object with this size and tag.
+    async fn open(&self, path: RelativePath, size: u64, tag: &str) -> Option<Arc<dyn ReadAt>>;
 }
 
 /// An open file of a version. Dropping this value closes the file.

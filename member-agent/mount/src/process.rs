@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-use crate::client::{Client, RemoteFiles};
+use crate::client::{Client, RemoteFiles, RemoteObjects};
 use crate::device::{self, Access, Device};
 use crate::directories::PodVolume;
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
@@ -186,6 +186,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             has_placeholder,
             consumer,
             locates,
+            opens_objects,
             volume,
         } = message
         else {
@@ -199,7 +200,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             versions.add(version.number, Arc::new(Tree::new(version.shown, nodes.clone())));
         }
         let client = Arc::new(Client::new(tokio::runtime::Handle::current()));
-        client.set_locates(locates);
+        client.set_features(locates, opens_objects);
         let access = match targets {
             None => Access::Read,
             Some(_) if for_all => Access::WriteForAll,
@@ -208,7 +209,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         let at = MountParams { directory: directory.clone(), source, access, has_placeholder };
         let inherited = file.map(|file| InheritedDevice { file, init });
         let started = if let Some((staging, count)) = targets {
-            let (targets, opener) = match open_write_targets(&connection, count, &staging).await {
+            let (targets, opener) = match open_write_targets(&connection, count, &staging, &client).await {
                 Ok(opened) => opened,
                 Err(error) => {
                     report_startup_failure(&connection, chain(&error)).await;
@@ -276,6 +277,7 @@ async fn open_write_targets(
     connection: &UnixSeqpacket,
     count: usize,
     staging: &StagingSpec,
+    client: &Arc<Client>,
 ) -> Result<(WriteTargets, Opener), ProcessError> {
     let mut specs: Vec<WriteTargetSpec> = Vec::new();
     while specs.len() < count {
@@ -284,7 +286,7 @@ async fn open_write_targets(
             _ => return Err(ProcessError::NoWelcome),
         }
     }
-    spec::open(&specs, staging).await.map_err(ProcessError::WriteTargets)
+    spec::open(&specs, staging, Arc::new(RemoteObjects(client.clone()))).await.map_err(ProcessError::WriteTargets)
 }
 
 /// Mount parameters.
@@ -511,8 +513,8 @@ impl Process {
             };
             match self.client.answered(received) {
                 Some(FromAgent::Version(version)) => self.show(version),
-                Some(FromAgent::Welcome { versions, targets, locates, .. }) => {
-                    self.client.set_locates(locates);
+                Some(FromAgent::Welcome { versions, targets, locates, opens_objects, .. }) => {
+                    self.client.set_features(locates, opens_objects);
                     self.is_assigned = true;
                     versions.into_iter().for_each(|version| self.show(version));
                     pending = PendingWriteTargets { count: targets.map_or(0, |(_, count)| count), specs: Vec::new() };

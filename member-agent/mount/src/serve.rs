@@ -29,8 +29,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-pub use self::failures::SOURCE_TIMEOUT;
 use self::failures::{INITIAL_RETRY_DELAY, errno, local, with_retries};
+use crate::files::SOURCE_TIMEOUT;
 use crate::fs::{MAX_READ_BYTES, Mode};
 use crate::tree::ShownVersion;
 use crate::wire::{self, Failure, FromAgent, FromMount, NumberedVersion, OpenedAs, PodVolume, Received};
@@ -467,6 +467,7 @@ impl Connection {
             has_placeholder: slot.has_placeholder,
             consumer: slot.consumer.clone(),
             locates: true,
+            opens_objects: false,
             volume: slot.volume,
             targets: slot.writes.as_ref().map(|writes| (writes.staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|writes| writes.for_all),

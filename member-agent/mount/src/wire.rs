@@ -84,6 +84,18 @@ pub enum FromMount {
         /// The file's path in the version.
         path: RelativePath,
     },
+    /// Opens a file of the cached version if it is a bucket's object with this size and tag. Otherwise the reply is
+    /// `Lost`. Sent only to an agent that set `opens_objects` in its `Welcome`.
+    OpenObject {
+        /// The request id.
+        request: u64,
+        /// The file's path in the dataset.
+        path: RelativePath,
+        /// The object's size in bytes.
+        size: u64,
+        /// The object's version at the source.
+        tag: String,
+    },
     /// Pins an already open file against eviction, if it is complete.
     Keep {
         /// The request id.
@@ -198,6 +210,9 @@ pub enum FromAgent {
         /// Whether the agent answers `Locate`.
         #[serde(default)]
         locates: bool,
+        /// Whether the agent answers `OpenObject`.
+        #[serde(default)]
+        opens_objects: bool,
         /// Set if pods use the mount.
         #[serde(default)]
         volume: Option<PodVolume>,

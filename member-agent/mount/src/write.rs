@@ -8,6 +8,7 @@
 //! | [`backend`] | the trait for writable backends |
 //! | [`directory`] | a directory backend, forwarding each call to the underlying file system |
 //! | [`s3`], [`staged`], [`staging`] | a bucket prefix backend: files are staged, and uploaded whole on close |
+//! | [`bucket`] | a bucket's connection and attribute cache; waits out outages |
 //! | [`targets`] | combines several write targets, each at its path |
 //! | [`nodes`] | the inode table |
 //! | `path_locks` | orders the requests for one path |
@@ -27,6 +28,7 @@
 pub mod backend;
 mod backing;
 pub mod bind_mounts;
+pub mod bucket;
 pub mod debounce;
 pub mod directory;
 pub mod fs;

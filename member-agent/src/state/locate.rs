@@ -140,6 +140,7 @@ pub fn write_targets(
             hidden: endpoint.hidden_paths().collect(),
             protected: protected.collect(),
             confined: !location.selection.folder_access.is_unrestricted(),
+            owner: None,
             hold: None,
         })
     };

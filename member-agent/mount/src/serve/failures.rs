@@ -7,8 +7,8 @@ use fluvial_base::backoff::Backoff;
 use fluvial_engine::EngineError;
 use tokio::time::Instant;
 
-/// How long a read waits for an unavailable source before it fails.
-pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
+use crate::files::SOURCE_TIMEOUT;
+
 /// Initial retry backoff.
 pub(super) const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum retry backoff.

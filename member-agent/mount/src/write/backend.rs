@@ -225,6 +225,11 @@ pub trait OpenFile: Send + Sync {
     /// If the backend fails.
     fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
 
+    /// Whether [`OpenFile::flush`] would replace what the write target has with an empty file.
+    fn would_store_empty_file(&self) -> bool {
+        false
+    }
+
     /// The underlying file, if the kernel may read it directly (FUSE passthrough).
     fn for_passthrough(&self) -> Option<&File> {
         None
@@ -239,7 +244,7 @@ pub trait OpenFile: Send + Sync {
     /// Writes at `offset` or, with `append`, at the end.
     ///
     /// # Errors
-    /// `ENOSPC`, or a backend error. Nothing is written then.
+    /// `ENOSPC`, or a backend error.
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()>;
 
     /// Changes the file's attributes.

@@ -425,9 +425,9 @@ impl Filesystem for WritableFs {
     }
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, _lock_owner: LockOwner, reply: ReplyEmpty) {
-        let reply = self.requests.track(req, &[], reply);
+        let (thread, reply) = (req.pid(), self.requests.track(req, &[], reply));
         self.call([ino], reply, move |shared, reply| {
-            let done = shared.flush(ino, fh);
+            let done = shared.flush(ino, fh, thread);
             respond!(reply, done, |()| reply.ok());
         });
     }

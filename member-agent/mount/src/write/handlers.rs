@@ -355,9 +355,13 @@ impl Shared {
 
     /// Handles a `close`. Closing a read-only handle must not store the file, because a writer may be only halfway
     /// through it.
-    pub(super) fn flush(&self, ino: INodeNo, fh: FileHandle) -> Done<()> {
+    pub(super) fn flush(&self, ino: INodeNo, fh: FileHandle, thread: u32) -> Done<()> {
         let is_read_only = self.written().get(&fh.0) == Some(&None);
-        if is_read_only { Ok(()) } else { self.settle(ino, fh, |file| file.flush()) }
+        // A shell's `>` duplicates the descriptor and closes the first one, before its command has written anything.
+        if is_read_only || (self.file(ino, fh)?.would_store_empty_file() && has_open_for_writing(thread, ino)) {
+            return Ok(());
+        }
+        self.settle(ino, fh, |file| file.flush())
     }
 
     /// Runs the flush for `close` or `fsync`, and signals any writes.
@@ -452,6 +456,17 @@ impl Shared {
         }
         self.forgetting.store(false, Ordering::Release);
     }
+}
+
+/// Whether a thread still has a descriptor through which it can write to an inode. False if the thread cannot be seen.
+fn has_open_for_writing(thread: u32, ino: INodeNo) -> bool {
+    let is_writer = |info: String| {
+        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let flags = field("flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok()).unwrap_or(libc::O_RDONLY);
+        field("ino:") == Some(&ino.0.to_string()) && flags & libc::O_ACCMODE != libc::O_RDONLY
+    };
+    let descriptors = std::fs::read_dir(format!("/proc/{thread}/fdinfo")).into_iter().flatten().flatten();
+    descriptors.filter_map(|entry| std::fs::read_to_string(entry.path()).ok()).any(is_writer)
 }
 
 fn child(nodes: &Nodes, parent: INodeNo, name: &str) -> Done<RelativePath> {

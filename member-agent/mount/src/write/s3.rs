@@ -2,14 +2,20 @@
 //!
 //! The layout matches the transfer crate's S3 backend, so scans see these writes: a file is an object with mode and
 //! mtime metadata, a symlink is a marked object, and a directory is an empty `dir/` marker, written before its last
-//! entry is removed so that it persists. Every open queries the store; only attributes are cached, for
-//! [`ATTR_CACHE_TTL`].
+//! entry is removed so that it persists. Every open queries the store; only attributes are cached, briefly.
+//!
+//! The caller never runs a change of a path at the same time as another call for that path. Open files are written and
+//! uploaded at any time.
+//!
+//! Invariant: an open file has one identity until it is replaced from outside the mount, or a write to it fails.
+
+mod rename;
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
 use fluvial_transfer::backend::objects::Objects;
@@ -17,55 +23,77 @@ use fluvial_transfer::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES
 use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
 use fluvial_transfer::{Location, TransferError};
 use nix::libc;
-use quick_cache::sync::Cache;
 use tokio::runtime::Handle;
 
 use crate::write::backend::{
     Attr, Changes, CreateAttrs, Kind, Listed, OpenFile, OpenMode, Space, Time, WritableBackend, errno, split,
 };
-use crate::write::staged::{Context, Staged, default_owner, nanoseconds, system_time};
-use crate::write::staging::{Staging, Unfinished};
+use crate::write::bucket::{Bucket, Settings, nanoseconds, system_time};
+use crate::write::staged::Staged;
+use crate::write::staging::Unfinished;
 
-/// Attribute cache TTL.
-const ATTR_CACHE_TTL: Duration = Duration::from_secs(1);
-/// Attribute cache capacity, at about 300 bytes per file.
-const ATTR_CACHE_CAPACITY: usize = 20_000;
-/// Number of lock stripes that serialize operations on the same path.
-const LOCK_STRIPES: usize = 64;
 /// Links have no mode of their own.
 const LINK_MODE: u32 = 0o777;
 /// The nominal capacity reported, since a bucket has none to query.
 const BUCKET_BYTES: u64 = 1 << 50;
 const BUCKET_FILES: u64 = 1 << 40;
+/// How many directories have a time of their own.
+const MAX_DIRECTORY_TIMES: usize = 20_000;
 
 /// A prefix of a bucket.
 pub struct S3Target {
-    context: Arc<Context>,
+    bucket: Arc<Bucket>,
     open: Mutex<HashMap<RelativePath, Weak<Staged>>>,
-    path_locks: [Mutex<()>; LOCK_STRIPES],
+    times: Mutex<DirectoryTimes>,
     since: SystemTime,
 }
 
+/// When this mount last added an entry to each directory or removed one. Programs such as Python's importer read a
+/// directory again only when its time has changed.
+struct DirectoryTimes {
+    changed: HashMap<RelativePath, SystemTime>,
+    /// The time of all other directories.
+    otherwise: SystemTime,
+}
+
+/// What a path is now.
+enum Current {
+    Open(Arc<Staged>),
+    Stored(Found),
+}
+
+fn connect(location: &Location) -> Result<Objects, TransferError> {
+    Objects::s3(location, location.uri.strip_prefix("s3://").unwrap_or_default())
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl S3Target {
-    /// Opens a prefix without contacting the store. `number` is its index among the mount's write targets.
+    /// Opens a prefix without contacting the store.
     ///
     /// # Errors
     /// If the location is invalid.
-    pub fn open(location: &Location, staging: Staging, number: usize, runtime: Handle) -> Result<Self, TransferError> {
-        let rest = location.uri.strip_prefix("s3://").unwrap_or_default();
-        let backend = Arc::new(Objects::s3(location, rest)?);
+    pub fn open(location: &Location, settings: Settings, runtime: Handle) -> Result<Self, TransferError> {
+        let since = SystemTime::now();
         Ok(Self {
-            context: Arc::new(Context {
-                backend,
-                staging,
-                target: number,
-                runtime,
-                seen: Cache::new(ATTR_CACHE_CAPACITY),
-            }),
+            bucket: Arc::new(Bucket::new(connect(location)?, settings, runtime)),
             open: Mutex::default(),
-            path_locks: std::array::from_fn(|_| Mutex::new(())),
-            since: SystemTime::now(),
+            times: Mutex::new(DirectoryTimes { changed: HashMap::new(), otherwise: since }),
+            since,
         })
+    }
+
+    /// Switches to the credentials of `location`, which must be the same prefix. Open files switch too.
+    ///
+    /// # Errors
+    /// If the location is invalid.
+    pub fn set_credentials(&self, location: &Location) -> Result<(), TransferError> {
+        connect(location).map(|store| self.bucket.set_store(store))
     }
 
     /// Aborts an upload left by a previous process.
@@ -74,19 +102,23 @@ impl S3Target {
     /// If the store rejects the request.
     pub async fn abort(&self, upload: &Unfinished) -> Result<(), TransferError> {
         let Ok(path) = RelativePath::parse(&upload.path) else { return Ok(()) };
-        self.context.backend.abort(&path, &upload.upload).await
-    }
-
-    fn backend(&self) -> &Objects {
-        &self.context.backend
+        self.bucket.store().abort(&path, &upload.upload).await
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<RelativePath, Weak<Staged>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The open file at a path. One whose write has failed no longer counts, so the path shows the stored object again.
     fn staged(&self, path: &RelativePath) -> Option<Arc<Staged>> {
-        self.table().get(path)?.upgrade()
+        let staged = self.table().get(path)?.upgrade()?;
+        (!staged.has_failed()).then_some(staged)
+    }
+
+    /// The open files whose paths match, as for [`Self::staged`].
+    fn all_staged(&self, matches: impl Fn(&RelativePath) -> bool) -> Vec<(RelativePath, Arc<Staged>)> {
+        let paths: Vec<RelativePath> = self.table().keys().filter(|path| matches(path)).cloned().collect();
+        paths.into_iter().filter_map(|path| self.staged(&path).map(|staged| (path, staged))).collect()
     }
 
     fn keep(&self, path: &RelativePath, staged: &Arc<Staged>) {
@@ -95,64 +127,70 @@ impl S3Target {
         table.insert(path.clone(), Arc::downgrade(staged));
     }
 
-    /// Locks the stripes of these paths.
-    fn lock_paths(&self, paths: &[&RelativePath]) -> Vec<MutexGuard<'_, ()>> {
-        let mut numbers: Vec<usize> =
-            paths.iter().map(|path| usize::try_from(hash(path) % LOCK_STRIPES as u64).unwrap_or(0)).collect();
-        // Lock in sorted order to avoid deadlock.
-        numbers.sort_unstable();
-        numbers.dedup();
-        numbers.iter().map(|number| self.path_locks[*number].lock().unwrap_or_else(PoisonError::into_inner)).collect()
+    /// Records that an entry has been added or removed.
+    fn changed_entry(&self, path: &RelativePath) {
+        self.bucket.forget(path);
+        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        if times.changed.len() >= MAX_DIRECTORY_TIMES {
+            *times = DirectoryTimes { changed: HashMap::new(), otherwise: SystemTime::now() };
+        }
+        times.changed.insert(path.parent().unwrap_or_else(RelativePath::root), SystemTime::now());
     }
 
     /// Stats a path, bypassing the cache.
     fn stat_uncached(&self, path: &RelativePath) -> io::Result<Found> {
-        self.context.seen.remove(path);
         if path.is_root() {
             return Ok(directory_at(path));
         }
-        match self.context.wait(self.backend().find(path)) {
-            Ok(found) => {
-                self.context.seen.insert(path.clone(), (Instant::now(), found.clone()));
-                Ok(found)
+        let asked = Instant::now();
+        let found = self.bucket.call(async |store| match store.find(path).await {
+            Err(error @ TransferError::NotFound { .. }) => {
+                let marked = store.directory(path).await?.ok_or(error)?.marked;
+                let mode = if marked { store.directory_mode(path).await? } else { None };
+                Ok(Found {
+                    entry: mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode }),
+                    ..directory_at(path)
+                })
             }
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
-                let level = self.context.wait(self.backend().directory(path))?;
-                let marked = level.ok_or(error)?.marked;
-                let mode = if marked { self.context.wait(self.backend().directory_mode(path))? } else { None };
-                let entry = mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode });
-                let found = Found { entry, ..directory_at(path) };
-                // Cache directories, because the kernel looks up every directory of a path on each call.
-                self.context.seen.insert(path.clone(), (Instant::now(), found.clone()));
-                Ok(found)
-            }
-            Err(error) => Err(error),
-        }
+            found => found,
+        });
+        // Directories are cached too, because the kernel looks up every directory of a path on each call.
+        self.bucket.remember(path, asked, found.as_ref().ok().cloned());
+        found
     }
 
     /// Stats a path through the attribute cache.
     fn stat_cached(&self, path: &RelativePath) -> io::Result<Found> {
-        match self.context.seen.get(path) {
-            Some((at, found)) if at.elapsed() < ATTR_CACHE_TTL => Ok(found),
-            _ => self.stat_uncached(path),
-        }
+        self.bucket.seen(path).map_or_else(|| self.stat_uncached(path), Ok)
     }
 
-    /// Stats a path uncached, returning `None` if it does not exist.
-    fn find(&self, path: &RelativePath) -> io::Result<Option<Found>> {
-        match self.stat_uncached(path) {
-            Ok(found) => Ok(Some(found)),
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(None),
-            Err(error) => Err(error),
+    /// Finds what a path is now. That is its open file, unless `stat` shows that the object was replaced from outside.
+    fn current(&self, path: &RelativePath, stat: fn(&Self, &RelativePath) -> io::Result<Found>) -> io::Result<Current> {
+        let Some(staged) = self.staged(path) else { return stat(self, path).map(Current::Stored) };
+        let Some(before) = staged.stored() else { return Ok(Current::Open(staged)) };
+        let found = stat(self, path);
+        // If the file was written meanwhile, the store may have answered with its upload.
+        if found.as_ref().is_ok_and(|found| found.tag == before.tag) || staged.stored().as_ref() != Some(&before) {
+            return Ok(Current::Open(staged));
         }
+        found.map(Current::Stored)
+    }
+
+    /// What a path is according to the store, or `None` if it does not exist.
+    fn find(&self, path: &RelativePath) -> io::Result<Option<Current>> {
+        if_present(self.current(path, Self::stat_uncached))
     }
 
     fn attr(&self, found: &Found) -> Attr {
         let (kind, size, mode, modified) = match &found.entry {
             Entry::File(file) => (Kind::File, file.size, file.mode, system_time(file.mtime_ns)),
-            Entry::Directory { mode } => (Kind::Directory, 0, *mode, self.since),
+            Entry::Directory { mode } => {
+                let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+                (Kind::Directory, 0, *mode, times.changed.get(&found.path).copied().unwrap_or(times.otherwise))
+            }
             Entry::Symlink { target } => (Kind::Link, target.len() as u64, LINK_MODE, self.since),
         };
+        let owner = self.bucket.settings.owner;
         Attr {
             number: hash(&found.path),
             // The top bit keeps this distinct from the identities of open files.
@@ -162,91 +200,77 @@ impl S3Target {
             blocks: size.div_ceil(512),
             mode,
             links: if kind == Kind::Directory { 2 } else { 1 },
-            owner: default_owner(),
+            owner: (owner.uid, owner.gid),
             accessed: modified,
             modified,
             changed: modified,
         }
     }
 
-    /// Returns the staged file for this object version, creating it if needed.
-    fn open_file(&self, path: &RelativePath, found: &Found) -> io::Result<Arc<Staged>> {
-        let entry = match &found.entry {
-            Entry::File(entry) => entry,
-            Entry::Directory { .. } => return Err(errno(libc::EISDIR)),
-            Entry::Symlink { .. } => return Err(errno(libc::ELOOP)),
-        };
-        if let Some(staged) = self.staged(path).filter(|staged| staged.is_of(&found.tag)) {
-            return Ok(staged);
+    /// Returns the open file for what a path is, and opens it if needed.
+    fn open_file(&self, current: Current) -> io::Result<Arc<Staged>> {
+        match current {
+            Current::Open(staged) => Ok(staged),
+            Current::Stored(Found { path, entry: Entry::File(entry), tag }) => self.stage(&path, &entry, Some(tag)),
+            Current::Stored(Found { entry: Entry::Directory { .. }, .. }) => Err(errno(libc::EISDIR)),
+            Current::Stored(Found { entry: Entry::Symlink { .. }, .. }) => Err(errno(libc::ELOOP)),
         }
-        let staged = Arc::new(Staged::of(self.context.clone(), hash(path), entry, found)?);
+    }
+
+    fn stage(&self, path: &RelativePath, entry: &FileEntry, tag: Option<Tag>) -> io::Result<Arc<Staged>> {
+        let staged = Staged::open(self.bucket.clone(), path.clone(), hash(path), entry, tag)?;
         self.keep(path, &staged);
         Ok(staged)
     }
 
-    /// Ensures that the parent directory has a marker, so it survives the removal of `path`.
-    fn keep_parent(&self, path: &RelativePath) -> io::Result<()> {
-        let (parent, _) = split(path)?;
-        match self.context.wait(self.backend().directory(&parent))? {
-            Some(Level { marked: true, .. }) => Ok(()),
-            _ => self.context.wait(self.backend().make_directory(&parent, true)),
-        }
-    }
-
-    /// Removes the entry at a path from the write target.
+    /// Removes the entry at a path from the store. Its directory gets a marker first, so that it survives.
     fn remove(&self, path: &RelativePath) -> io::Result<()> {
-        self.keep_parent(path)?;
-        self.context.seen.remove(path);
-        self.context.wait(self.backend().remove(path))
+        let (parent, _) = split(path)?;
+        let removed = self.bucket.call(async |store| {
+            if !matches!(store.directory(&parent).await?, Some(Level { marked: true, .. })) {
+                store.make_directory(&parent, true).await?;
+            }
+            store.remove(path).await
+        });
+        self.changed_entry(path);
+        removed
     }
 
-    /// Marks the open file at `path`, if any, as unlinked.
-    fn detach(&self, path: &RelativePath) -> io::Result<Option<Arc<Staged>>> {
+    /// Runs a call that removes or replaces the object at `path`. If the file is open, its handles keep the contents.
+    fn replacing<T>(&self, path: &RelativePath, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let staged = self.staged(path);
-        if let Some(staged) = &staged {
-            staged.detach()?;
+        let held = staged.as_deref().map(Staged::hold);
+        held.as_ref().map_or(Ok(()), |held| held.detach())?;
+        let done = call();
+        match (&done, held) {
+            (Ok(_), _) => drop(self.table().remove(path)),
+            (Err(_), Some(held)) => held.attach(),
+            (Err(_), None) => {}
         }
-        self.table().remove(path);
-        Ok(staged)
-    }
-
-    /// Reattaches the open file if its removal or replacement failed.
-    fn attach_if_failed(
-        &self,
-        path: &RelativePath,
-        staged: Option<Arc<Staged>>,
-        done: io::Result<()>,
-    ) -> io::Result<()> {
-        if done.is_err()
-            && let Some(staged) = staged
-        {
-            staged.attach();
-            self.keep(path, &staged);
-        }
+        self.changed_entry(path);
         done
     }
 
     fn put_directory(&self, path: &RelativePath, mode: u32) -> io::Result<()> {
-        let done = self.context.wait(self.backend().put_directory(path, mode));
-        self.context.seen.remove(path);
+        let done = self.bucket.call(async |store| store.put_directory(path, mode).await);
+        self.bucket.forget(path);
         done
     }
 
-    fn rename_directory(&self, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
-        // Objects can only be renamed one by one, so only empty directories are supported.
-        if !self.list(from)?.is_empty() {
-            return Err(errno(libc::EXDEV));
+    /// Runs a call that creates an entry, unless the path exists.
+    fn make(&self, path: &RelativePath, make: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        if self.find(path)?.is_some() {
+            return Err(errno(libc::EEXIST));
         }
-        match self.find(to)? {
-            Some(Found { entry: Entry::Directory { .. }, .. }) if !self.list(to)?.is_empty() => {
-                return Err(errno(libc::ENOTEMPTY));
-            }
-            Some(Found { entry: Entry::Directory { .. }, .. }) | None => {}
-            Some(_) => return Err(errno(libc::ENOTDIR)),
-        }
-        let mode = self.attr(&self.stat_uncached(from)?).mode;
-        self.put_directory(to, mode)?;
-        self.remove(from)
+        let made = make();
+        self.changed_entry(path);
+        made
+    }
+
+    fn is_empty(&self, path: &RelativePath) -> io::Result<bool> {
+        let has_open_files =
+            self.all_staged(|open| open.strip_prefix(path).is_some()).iter().any(|(_, it)| it.is_new());
+        Ok(!has_open_files && self.bucket.call(async |store| store.directory(path).await)?.is_none_or(|it| it.empty))
     }
 }
 
@@ -263,38 +287,22 @@ fn directory_at(path: &RelativePath) -> Found {
 
 impl WritableBackend for S3Target {
     fn stat(&self, path: &RelativePath) -> io::Result<Attr> {
-        let staged = self.staged(path);
-        if let Some(staged) = staged.as_ref().filter(|staged| staged.is_newer()) {
-            return staged.attr();
-        }
-        let found = self.stat_cached(path)?;
-        match staged.filter(|staged| staged.is_of(&found.tag)) {
-            Some(staged) => staged.attr(),
-            None => Ok(self.attr(&found)),
+        match self.current(path, Self::stat_cached)? {
+            Current::Open(staged) => staged.attr(),
+            Current::Stored(found) => Ok(self.attr(&found)),
         }
     }
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
-        let here = Instant::now();
-        let mut listed: HashMap<String, Kind> = HashMap::new();
-        for found in self.context.wait(self.backend().children(path))? {
-            let kind = self.attr(&found).kind;
-            if let Some(name) = found.path.name() {
-                listed.insert(name.to_owned(), kind);
-            }
-            let known = matches!(&found.entry, Entry::File(file) if file.mtime_ns != 0);
-            if known {
-                self.context.seen.insert(found.path.clone(), (here, found));
-            }
-        }
-        // Also list new files that are still open, and so have no object yet.
-        for (open, staged) in self.table().iter() {
-            let new = staged.upgrade().is_some_and(|staged| !staged.exists_in_store());
-            if new
-                && let Some(name) = open.name()
-                && open.parent().as_ref() == Some(path)
-            {
-                listed.insert(name.to_owned(), Kind::File);
+        // New files have no object yet. Look for them first, or one that is uploaded meanwhile would be missed twice.
+        let open = self.all_staged(|open| open.parent().as_ref() == Some(path)).into_iter();
+        let new = open.filter(|(_, staged)| staged.is_new()).filter_map(|(path, _)| path.name().map(str::to_owned));
+        let mut listed: HashMap<String, Kind> = new.map(|name| (name, Kind::File)).collect();
+        let asked = Instant::now();
+        for found in self.bucket.call(async |store| store.children(path).await)? {
+            listed.extend(found.path.name().map(|name| (name.to_owned(), self.attr(&found).kind)));
+            if matches!(&found.entry, Entry::File(file) if file.mtime_ns != 0) {
+                self.bucket.remember(&found.path.clone(), asked, Some(found));
             }
         }
         let number = |name: &str| path.join(name).map_or(0, |path| hash(&path));
@@ -302,51 +310,26 @@ impl WritableBackend for S3Target {
     }
 
     fn open(&self, path: &RelativePath, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
-        let _guard = self.lock_paths(&[path]);
-        let staged = match self.staged(path).filter(|staged| staged.is_newer()) {
-            Some(staged) => staged,
-            None => self.open_file(path, &self.stat_uncached(path)?)?,
-        };
-        if how.truncate {
-            staged.truncate()?;
-        }
-        Ok(staged)
+        self.open_file(self.current(path, Self::stat_uncached)?)?.reopen(how)
     }
 
     fn create(&self, path: &RelativePath, attrs: CreateAttrs, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
-        let _guard = self.lock_paths(&[path]);
-        let known = match self.staged(path).filter(|staged| staged.is_newer()) {
-            Some(staged) => Some(staged),
-            None => self.find(path)?.map(|found| self.open_file(path, &found)).transpose()?,
-        };
-        if let Some(staged) = known {
-            if how.exclusive {
-                return Err(errno(libc::EEXIST));
+        match self.find(path)? {
+            Some(_) if how.exclusive => Err(errno(libc::EEXIST)),
+            Some(current) => self.open_file(current)?.reopen(how),
+            None => {
+                self.changed_entry(path);
+                Ok(self.stage(path, &FileEntry { size: 0, mtime_ns: 0, mode: attrs.mode, digest: None }, None)?)
             }
-            if how.truncate {
-                staged.truncate()?;
-            }
-            return Ok(staged);
         }
-        let staged = Arc::new(Staged::new(self.context.clone(), path.clone(), hash(path), attrs.mode)?);
-        self.keep(path, &staged);
-        Ok(staged)
     }
 
     fn make_directory(&self, path: &RelativePath, attrs: CreateAttrs) -> io::Result<()> {
-        let _guard = self.lock_paths(&[path]);
-        if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
-            return Err(errno(libc::EEXIST));
-        }
-        self.context.wait(self.backend().put_directory(path, attrs.mode & 0o7777))
+        self.make(path, || self.put_directory(path, attrs.mode & 0o7777))
     }
 
     fn make_link(&self, path: &RelativePath, target: &str, _maker: CreateAttrs) -> io::Result<()> {
-        let _guard = self.lock_paths(&[path]);
-        if self.staged(path).is_some_and(|staged| staged.is_newer()) || self.find(path)?.is_some() {
-            return Err(errno(libc::EEXIST));
-        }
-        self.context.wait(self.backend().make_symlink(path, target)).map(drop)
+        self.make(path, || self.bucket.call(async |store| store.make_symlink(path, target).await.map(drop)))
     }
 
     fn read_link(&self, path: &RelativePath) -> io::Result<String> {
@@ -357,96 +340,45 @@ impl WritableBackend for S3Target {
     }
 
     fn unlink(&self, path: &RelativePath) -> io::Result<()> {
-        let _guard = self.lock_paths(&[path]);
-        let new = self.staged(path).is_some_and(|staged| !staged.exists_in_store());
-        if !new && self.stat_uncached(path)?.entry.is_directory() {
-            return Err(errno(libc::EISDIR));
+        match self.current(path, Self::stat_uncached)? {
+            Current::Stored(found) if found.entry.is_directory() => Err(errno(libc::EISDIR)),
+            Current::Stored(_) => self.replacing(path, || self.remove(path)),
+            // A file that was never uploaded has no object to delete.
+            Current::Open(staged) => self.replacing(path, || if staged.is_new() { Ok(()) } else { self.remove(path) }),
         }
-        let staged = self.detach(path)?;
-        // A file that was never uploaded has no object to delete.
-        let removed = if new { Ok(()) } else { self.remove(path) };
-        self.attach_if_failed(path, staged, removed)
     }
 
     fn remove_directory(&self, path: &RelativePath) -> io::Result<()> {
-        let _guard = self.lock_paths(&[path]);
         if !self.stat_uncached(path)?.entry.is_directory() {
             return Err(errno(libc::ENOTDIR));
         }
-        if !self.list(path)?.is_empty() {
-            return Err(errno(libc::ENOTEMPTY));
-        }
-        self.remove(path)
+        if self.is_empty(path)? { self.remove(path) } else { Err(errno(libc::ENOTEMPTY)) }
     }
 
     fn rename(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
-        if from == to {
-            return Ok(());
-        }
-        let _guard = self.lock_paths(&[from, to]);
-        let staged = self.staged(from).filter(|staged| staged.is_newer());
-        let found = if staged.is_some() { self.find(from)? } else { Some(self.stat_uncached(from)?) };
-        let present_chunks = self.staged(to).is_some_and(|staged| staged.is_newer()) || self.find(to)?.is_some();
-        if present_chunks && !replace {
-            return Err(errno(libc::EEXIST));
-        }
-        if staged.is_none() && found.as_ref().is_some_and(|found| found.entry.is_directory()) {
-            return self.rename_directory(from, to);
-        }
-        if present_chunks && self.find(to)?.is_some_and(|found| found.entry.is_directory()) {
-            return Err(errno(libc::EISDIR));
-        }
-        let size = |found: &Found| if let Entry::File(file) = &found.entry { file.size } else { 0 };
-        if staged.is_none() && found.as_ref().is_some_and(|found| size(found) > MAX_SERVER_SIDE_COPY_BYTES) {
-            return Err(errno(libc::EXDEV));
-        }
-        let replaced = self.detach(to)?;
-        self.context.seen.remove(to);
-        // A reader may have an earlier version open, which must not get the copy's ETag.
-        let is_current =
-            |open: &Arc<Staged>| open.is_newer() || found.as_ref().is_some_and(|found| open.is_of(&found.tag));
-        let moving = staged.or_else(|| self.staged(from).filter(is_current));
-        let moved = match &moving {
-            Some(moving) if moving.is_newer() => moving.move_to(to, None),
-            _ => self.context.wait(self.backend().copy(from, to, found.as_ref().map_or(0, size), None)).and_then(
-                |copied| match &moving {
-                    Some(moving) => moving.move_to(to, Some(copied.tag)),
-                    None => Ok(()),
-                },
-            ),
-        };
-        self.attach_if_failed(to, replaced, moved)?;
-        self.table().remove(from);
-        if let Some(moving) = &moving {
-            self.keep(to, moving);
-        }
-        if found.is_some() { self.remove(from) } else { Ok(()) }
+        if from == to { Ok(()) } else { self.rename_entry(from, to, replace) }
     }
 
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()> {
-        let _guard = self.lock_paths(&[path]);
-        if let Some(staged) = self.staged(path).filter(|staged| staged.is_newer()) {
-            return staged.change(changes);
-        }
-        let found = self.stat_uncached(path)?;
-        let entry = match &found.entry {
-            Entry::File(entry) => entry,
+        let (entry, tag) = match self.current(path, Self::stat_uncached)? {
+            Current::Open(staged) => {
+                // A file that is being written is stored when it is closed.
+                let was_stored = staged.stored().is_some();
+                staged.change(changes)?;
+                return if was_stored { staged.flush() } else { Ok(()) };
+            }
+            Current::Stored(Found { entry: Entry::File(entry), tag, .. }) => (entry, tag),
             // Changes of owners, and of the times of directories and links, are ignored without an error, because `tar`
             // and `cp -a` set them.
-            Entry::Directory { mode } if !path.is_root() => {
-                let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| changed != mode);
+            Current::Stored(Found { entry: Entry::Directory { mode }, .. }) if !path.is_root() => {
+                let changed = changes.mode.map(|changed| changed & 0o7777).filter(|changed| *changed != mode);
                 return changed.map_or(Ok(()), |mode| self.put_directory(path, mode));
             }
-            Entry::Directory { .. } | Entry::Symlink { .. } => return Ok(()),
+            Current::Stored(_) => return Ok(()),
         };
-        if let Some(staged) = self.staged(path).filter(|staged| staged.is_of(&found.tag)) {
-            staged.change(changes)?;
-            return staged.flush();
-        }
         if changes.size.is_some_and(|size| size != entry.size) {
-            let staged = self.open_file(path, &found)?;
+            let staged = self.stage(path, &entry, Some(tag))?;
             staged.change(changes)?;
-            self.context.seen.remove(path);
             return staged.flush();
         }
         if changes.mode.is_none() && changes.modified.is_none() {
@@ -457,13 +389,13 @@ impl WritableBackend for S3Target {
             Some(Time::Now) => nanoseconds(SystemTime::now()),
             Some(Time::At(time)) => nanoseconds(time),
         };
-        let file = FileEntry { mtime_ns, mode: changes.mode.unwrap_or(entry.mode), ..*entry };
+        let file = FileEntry { mtime_ns, mode: changes.mode.unwrap_or(entry.mode), ..entry };
         if file.size > MAX_SERVER_SIDE_COPY_BYTES {
             return Err(errno(libc::EPERM));
         }
-        let copied = self.context.wait(self.backend().copy(path, path, file.size, Some(&file)))?;
-        self.context.seen.insert(path.clone(), (Instant::now(), copied));
-        Ok(())
+        let copied = self.bucket.call(async |store| store.copy(path, path, file.size, Some(&file)).await);
+        self.bucket.remember(path, Instant::now(), copied.as_ref().ok().cloned());
+        copied.map(drop)
     }
 
     /// A no-op: acknowledged object writes are already durable.

@@ -8,14 +8,17 @@ use std::sync::Arc;
 
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::owner::Owner;
 use fluvial_transfer::access::protected::Protected;
 use fluvial_transfer::{Location, TransferContext, TransferError};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::device;
+use crate::files::ObjectCache;
 use crate::write::backend::WritableBackend;
 use crate::write::backing;
+use crate::write::bucket::Settings;
 use crate::write::directory::Directory;
 use crate::write::s3::S3Target;
 use crate::write::staging::{Staging, Unfinished};
@@ -49,9 +52,21 @@ pub struct WriteTargetSpec {
     /// Whether a user chose the directory. If so, the state of any hub or agent inside it is protected too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confined: bool,
+    /// For a bucket: the owner that its entries show. By default it is the user of the mount process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
     /// The id of the mount's [hold](crate::write::gate). It is sent with the targets so that both change at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<String>,
+}
+
+impl WriteTargetSpec {
+    /// Whether both name the same files at the same path, perhaps with other keys.
+    fn is_same_place(&self, other: &Self) -> bool {
+        let is_same_store =
+            self.options == other.options && self.secrets.get("endpoint") == other.secrets.get("endpoint");
+        is_same_store && self.uri == other.uri && self.path == other.path
+    }
 }
 
 impl fmt::Debug for WriteTargetSpec {
@@ -124,11 +139,15 @@ pub enum OpenError {
 ///
 /// # Errors
 /// For the first write target that cannot be opened.
-pub async fn open(specs: &[WriteTargetSpec], staging: &StagingSpec) -> Result<(WriteTargets, Opener), OpenError> {
+pub async fn open(
+    specs: &[WriteTargetSpec],
+    staging: &StagingSpec,
+    cache: Arc<dyn ObjectCache>,
+) -> Result<(WriteTargets, Opener), OpenError> {
     let failed = |source| OpenError::Staging { directory: staging.directory.display().to_string(), source };
     let (staging, unfinished) = Staging::open(&staging.directory, staging.most_bytes).map_err(failed)?;
     let mut opener =
-        Opener { staging, buckets: BTreeMap::new(), specs: Vec::new(), context: TransferContext::default() };
+        Opener { staging, cache, buckets: BTreeMap::new(), specs: Vec::new(), context: TransferContext::default() };
     Ok((opener.open(specs, &unfinished).await?, opener))
 }
 
@@ -152,8 +171,9 @@ fn open_directory(path: &Path, spec: &WriteTargetSpec) -> io::Result<Directory> 
 #[derive(Clone)]
 pub struct Opener {
     staging: Staging,
+    cache: Arc<dyn ObjectCache>,
     /// The open buckets, by the index of their write target. A bucket tracks its open files, so it is reused as long as
-    /// its spec is unchanged.
+    /// it is the same place.
     buckets: BTreeMap<usize, (WriteTargetSpec, Arc<S3Target>)>,
     /// The specs of the write targets that were opened last.
     specs: Vec<WriteTargetSpec>,
@@ -207,30 +227,16 @@ impl Opener {
                     let directory = open_directory(Path::new(directory), spec);
                     Arc::new(directory.map_err(|source| OpenError::Directory { uri, source })?)
                 }
-                Some(("s3", _))
-                    if let Some((_, bucket)) = self.buckets.get(&index).filter(|(known, _)| known == spec) =>
-                {
-                    bucket.clone()
-                }
                 Some(("s3", _)) => {
-                    let location = Location {
-                        uri: uri.clone(),
-                        options: spec.options.clone(),
-                        secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
-                        context: self.context.clone(),
-                        ..Location::default()
-                    };
-                    let backend = S3Target::open(&location, self.staging.clone(), index, Handle::current());
-                    let backend = backend.map_err(|source| OpenError::Store { uri, source })?;
+                    let bucket = self.open_bucket(index, spec, path.clone());
+                    let bucket = bucket.map_err(|source| OpenError::Store { uri, source })?;
                     for upload in unfinished.iter().filter(|upload| upload.target == index) {
                         // Best effort: the store's lifecycle rules are the fallback for orphaned uploads.
-                        if let Err(error) = backend.abort(upload).await {
+                        if let Err(error) = bucket.abort(upload).await {
                             tracing::warn!(error = %chain(&error), path = upload.path, "failed to abort an unfinished upload");
                         }
                     }
-                    let backend = Arc::new(backend);
-                    self.buckets.insert(index, (spec.clone(), backend.clone()));
-                    backend
+                    bucket
                 }
                 _ => return Err(OpenError::Scheme { uri }),
             };
@@ -239,5 +245,35 @@ impl Opener {
         }
         self.specs = specs.to_vec();
         Ok(WriteTargets::new(placed).hiding(hidden))
+    }
+
+    fn open_bucket(
+        &mut self,
+        index: usize,
+        spec: &WriteTargetSpec,
+        path: RelativePath,
+    ) -> Result<Arc<S3Target>, TransferError> {
+        let location = Location {
+            uri: spec.uri.clone(),
+            options: spec.options.clone(),
+            secrets: spec.secrets.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
+            context: self.context.clone(),
+            ..Location::default()
+        };
+        let bucket = match self.buckets.get(&index) {
+            Some((known, bucket)) if known == spec => bucket.clone(),
+            Some((known, bucket)) if known.is_same_place(spec) => {
+                bucket.set_credentials(&location)?;
+                bucket.clone()
+            }
+            _ => {
+                let own = Owner { uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
+                let (staging, cache) = (self.staging.clone(), self.cache.clone());
+                let settings = Settings { index, path, owner: spec.owner.unwrap_or(own), staging, cache };
+                Arc::new(S3Target::open(&location, settings, Handle::current())?)
+            }
+        };
+        self.buckets.insert(index, (spec.clone(), bucket.clone()));
+        Ok(bucket)
     }
 }

@@ -1,435 +1,413 @@
 //! The local copy of an open object, which buffers reads and writes until the whole file is uploaded.
 //!
-//! The file is staged sparsely, in chunks. Missing chunks are fetched on demand, only from the version that was opened;
-//! beyond that version's end they read as zeros. An upload holds the file's lock and blocks writers, so it stores a
-//! consistent snapshot.
+//! All handles of a file share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. A chunk that
+//! is read or partly written is first fetched from the *base*, the stored object that the file was opened as or last
+//! uploaded to. A close or sync [uploads](upload) the staged chunks, together with the missing ones from the base.
+//!
+//! There are two locks. `changing` is held for the whole of a write, an upload or a move, so an upload stores one
+//! consistent state. `content` is never held while the store is asked, so readers and `stat` do not wait for an upload.
+//!
+//! Invariant: once a write has failed, the file is never stored, because it lacks some of what its writer meant it to
+//! have.
 
+mod chunks;
+mod upload;
+
+use std::collections::HashSet;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
-use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
-use fluvial_transfer::backend::uploader::Uploader;
-use fluvial_transfer::backend::{Attributes, Found, Reader, Tag};
+use fluvial_transfer::backend::{Reader, Tag};
+use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
-use quick_cache::sync::Cache;
-use tokio::runtime::Handle;
 
-use crate::files::read_file;
+pub use self::chunks::CHUNK_BYTES;
+use self::chunks::{Base, Chunks, covering};
+use self::upload::Upload;
+use crate::files::{ReadAt, read_file};
 use crate::write::backend::{Attr, Changes, Kind, OpenFile, OpenMode, Time, errno};
-use crate::write::staging::{Staging, Unfinished};
+use crate::write::bucket::{Bucket, nanoseconds, system_time};
+use crate::write::staging::Evictable;
 
-/// The unit in which a file is staged.
-pub const CHUNK_BYTES: u64 = 1 << 20;
-/// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
-const CONCURRENT_PARTS: usize = 4;
-
-/// State shared by a write target's open files.
-pub(super) struct Context {
-    pub backend: Arc<Objects>,
-    pub staging: Staging,
-    /// The write target's index within the mount.
-    pub target: usize,
-    pub runtime: Handle,
-    /// The attribute cache, with fetch times.
-    pub seen: Cache<RelativePath, (Instant, Found)>,
-}
-
-impl Context {
-    /// Blocks until a call to the store completes. Call this only from threads that may block.
-    pub fn wait<T>(&self, call: impl Future<Output = Result<T, TransferError>>) -> io::Result<T> {
-        self.runtime.block_on(call).map_err(|error| to_io_error(&error))
-    }
-}
-
-/// Maps a store error to an errno.
-pub(super) fn to_io_error(error: &TransferError) -> io::Error {
-    let number = match error {
-        TransferError::NotFound { .. } => return errno(libc::ENOENT),
-        TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
-            libc::EACCES
-        }
-        TransferError::ReadOnly { .. } => libc::EROFS,
-        TransferError::NoSpace { .. } => libc::ENOSPC,
-        TransferError::Changed { .. } => libc::ESTALE,
-        TransferError::Io { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
-        _ => libc::EIO,
-    };
-    tracing::warn!(error = error as &dyn std::error::Error, "the source rejected a request");
-    errno(number)
-}
-
-/// Converts a time to Unix nanoseconds, as manifests store it.
-pub(super) fn nanoseconds(time: SystemTime) -> i64 {
-    let nanoseconds = |since: std::time::Duration| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
-    match time.duration_since(SystemTime::UNIX_EPOCH) {
-        Ok(since) => nanoseconds(since),
-        Err(before) => -nanoseconds(before.duration()),
-    }
-}
-
-/// Converts Unix nanoseconds to a time.
-pub(super) fn system_time(nanoseconds: i64) -> SystemTime {
-    let distance = std::time::Duration::from_nanos(nanoseconds.unsigned_abs());
-    if nanoseconds < 0 { SystemTime::UNIX_EPOCH - distance } else { SystemTime::UNIX_EPOCH + distance }
-}
+/// After this long without an answer from the agent's cache, the file is read from the store instead.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Content {
     path: RelativePath,
-    /// Whether the file is unlinked, and so is never uploaded.
-    gone: bool,
-    file: File,
     size: u64,
     mode: u32,
     modified: SystemTime,
-    /// The base object's ETag, and how many of its bytes remain valid.
-    base: Option<(Tag, u64)>,
-    /// Chunks that are staged.
-    present_chunks: Vec<u64>,
-    staged_chunks: u64,
-    /// Whether the file's data has changes to upload. `dirty_metadata` says the same of its metadata.
-    dirty: bool,
-    dirty_metadata: bool,
-}
-
-/// A byte range of the object version on which a staged file is based.
-struct BaseRange {
-    tag: Tag,
-    start: u64,
-    end: u64,
+    chunks: Chunks,
+    /// The chunks that are being fetched.
+    fetching: HashSet<u64>,
+    /// Whether the file is unlinked, and so is never uploaded.
+    is_gone: bool,
+    has_new_data: bool,
+    has_new_metadata: bool,
+    /// Whether the base object is being replaced.
+    is_storing: bool,
+    /// How often the base object has been replaced.
+    stores: u64,
+    /// The errno of the write that has failed.
+    failure: Option<i32>,
 }
 
 /// An open file of a bucket, with its local copy.
 pub struct Staged {
-    context: Arc<Context>,
+    bucket: Arc<Bucket>,
     identity: u64,
     number: u64,
+    file: File,
+    changing: Mutex<()>,
     content: Mutex<Content>,
+    /// Signals the end of a fetch or of an upload.
+    settled: Condvar,
+    /// The object with this tag in the agent's cache. It is looked up for the first read, and dropped when it fails.
+    cached: OnceLock<Mutex<Option<CachedObject>>>,
 }
 
-impl Drop for Staged {
-    fn drop(&mut self) {
-        let staged = self.content().staged_chunks;
-        self.context.staging.release(staged * CHUNK_BYTES);
-    }
+type CachedObject = (Tag, Arc<dyn ReadAt>);
+
+/// Which stored object a file without local changes is. Two values are equal only if the file was not stored in between.
+#[derive(PartialEq, Eq)]
+pub(super) struct Stored {
+    pub tag: Tag,
+    stores: u64,
+}
+
+/// A file that nothing else changes or uploads for as long as this value lives.
+pub(super) struct Held<'a> {
+    staged: &'a Staged,
+    _changing: MutexGuard<'a, ()>,
 }
 
 impl Content {
-    fn has(&self, chunk: u64) -> bool {
-        let word = usize::try_from(chunk / 64).unwrap_or(usize::MAX);
-        self.present_chunks.get(word).is_some_and(|bits| bits & (1 << (chunk % 64)) != 0)
-    }
-
-    fn mark_present(&mut self, chunk: u64) {
-        let word = usize::try_from(chunk / 64).unwrap_or(usize::MAX);
-        if self.present_chunks.len() <= word {
-            self.present_chunks.resize(word + 1, 0);
-        }
-        self.present_chunks[word] |= 1 << (chunk % 64);
-        self.staged_chunks += 1;
-    }
-
-    fn forget_from(&mut self, chunk: u64, staging: &Staging) {
-        for later in chunk..self.present_chunks.len() as u64 * 64 {
-            if self.has(later) {
-                self.present_chunks[usize::try_from(later / 64).unwrap_or(usize::MAX)] &= !(1 << (later % 64));
-                self.staged_chunks -= 1;
-                staging.release(CHUNK_BYTES);
-            }
-        }
-    }
-
-    /// The range of a chunk that must be fetched from the base object, if any.
-    fn missing_range(&self, chunk: u64) -> Option<BaseRange> {
-        let (tag, valid) = self.base.as_ref()?;
-        let start = chunk * CHUNK_BYTES;
-        (!self.has(chunk) && start < *valid).then(|| BaseRange {
-            tag: tag.clone(),
-            start,
-            end: (start + CHUNK_BYTES).min(*valid),
-        })
-    }
-
-    fn entry(&self) -> FileEntry {
-        FileEntry { size: self.size, mtime_ns: nanoseconds(self.modified), mode: self.mode, digest: None }
-    }
-
     fn is_dirty(&self) -> bool {
-        !self.gone && (self.dirty || self.dirty_metadata || self.base.is_none())
+        !self.is_gone && (self.has_new_data || self.has_new_metadata || self.chunks.base.is_none())
+    }
+
+    fn check_usable(&self) -> io::Result<()> {
+        self.failure.map_or(Ok(()), |number| Err(errno(number)))
     }
 }
 
-fn chunks(offset: u64, end: u64) -> std::ops::Range<u64> {
-    offset / CHUNK_BYTES..end.div_ceil(CHUNK_BYTES)
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
 impl Staged {
-    /// Creates a new file, which has no object in the store yet.
-    pub(super) fn new(context: Arc<Context>, path: RelativePath, number: u64, mode: u32) -> io::Result<Self> {
-        Self::make(context, path, number, FileEntry { size: 0, mtime_ns: 0, mode, digest: None }, None)
-    }
-
-    /// Opens a file that already exists as an object in the store.
-    pub(super) fn of(context: Arc<Context>, number: u64, entry: &FileEntry, found: &Found) -> io::Result<Self> {
-        Self::make(context, found.path.clone(), number, *entry, Some((found.tag.clone(), entry.size)))
-    }
-
-    fn make(
-        context: Arc<Context>,
+    /// Opens the object with this entry and tag. Without a tag, the file is new.
+    pub(super) fn open(
+        bucket: Arc<Bucket>,
         path: RelativePath,
         number: u64,
-        entry: FileEntry,
-        base: Option<(Tag, u64)>,
-    ) -> io::Result<Self> {
-        let modified = if base.is_some() { system_time(entry.mtime_ns) } else { SystemTime::now() };
+        entry: &FileEntry,
+        tag: Option<Tag>,
+    ) -> io::Result<Arc<Self>> {
+        let staging = bucket.settings.staging.clone();
         let content = Content {
             path,
-            gone: false,
-            file: context.staging.file()?,
             size: entry.size,
             mode: entry.mode,
-            modified,
-            base,
-            present_chunks: Vec::new(),
-            staged_chunks: 0,
-            dirty: false,
-            dirty_metadata: false,
+            modified: if tag.is_some() { system_time(entry.mtime_ns) } else { SystemTime::now() },
+            chunks: Chunks::based_on(tag.map(|tag| Base { tag, valid_bytes: entry.size })),
+            fetching: HashSet::new(),
+            is_gone: false,
+            has_new_data: false,
+            has_new_metadata: false,
+            is_storing: false,
+            stores: 0,
+            failure: None,
         };
-        let identity = context.staging.number();
-        Ok(Self { context, identity, number, content: Mutex::new(content) })
+        let staged = Arc::new(Self {
+            bucket,
+            identity: staging.number(),
+            number,
+            file: staging.file()?,
+            changing: Mutex::default(),
+            content: Mutex::new(content),
+            settled: Condvar::new(),
+            cached: OnceLock::new(),
+        });
+        staging.register(&(staged.clone() as Arc<dyn Evictable>));
+        Ok(staged)
     }
 
     fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the file has local changes, which take precedence over the stored object.
-    pub(super) fn is_newer(&self) -> bool {
-        self.content().is_dirty()
+    fn content_once(&self, is_ready: impl Fn(&Content) -> bool) -> MutexGuard<'_, Content> {
+        self.settled.wait_while(self.content(), |content| !is_ready(content)).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the file is based on the object version with this tag.
-    pub(super) fn is_of(&self, tag: &Tag) -> bool {
-        self.content().base.as_ref().is_some_and(|(base, _)| base == tag)
+    /// Waits for the running write or upload, and keeps others from starting.
+    pub(super) fn hold(&self) -> Held<'_> {
+        Held { staged: self, _changing: self.changing.lock().unwrap_or_else(PoisonError::into_inner) }
     }
 
-    /// Whether the file has a base object in the store.
-    pub(super) fn exists_in_store(&self) -> bool {
-        self.content().base.is_some()
+    /// The object that the file equals. `None` if it has local changes, which take precedence over the store.
+    pub(super) fn stored(&self) -> Option<Stored> {
+        let content = self.content();
+        let base = content.chunks.base.as_ref().filter(|_| !content.is_dirty())?;
+        Some(Stored { tag: base.tag.clone(), stores: content.stores })
     }
 
-    /// Frees staging space for a read or a write by dropping this file's chunks, if all of them can be fetched again.
-    /// Call this before staging the first chunk, or it would drop chunks that the same read or write needs.
-    fn make_space(&self, content: &mut Content, needed: std::ops::Range<u64>) -> io::Result<()> {
-        if content.dirty || content.gone || content.base.is_none() {
-            return Ok(());
+    /// Whether the file has never been stored.
+    pub(super) fn is_new(&self) -> bool {
+        self.content().chunks.base.is_none()
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.content().failure.is_some()
+    }
+
+    /// Makes sure that a chunk is staged or consists of zeros, and returns the locked state. If the staging area has no
+    /// room for the chunk, its data is returned too.
+    fn load(&self, chunk: u64) -> io::Result<(MutexGuard<'_, Content>, Option<Bytes>)> {
+        let staging = &self.bucket.settings.staging;
+        loop {
+            let mut content = self.content_once(|content| !content.fetching.contains(&chunk));
+            content.check_usable()?;
+            let Some((tag, range)) = content.chunks.missing(chunk) else { return Ok((content, None)) };
+            let path = content.path.clone();
+            content.fetching.insert(chunk);
+            drop(content);
+
+            let length = range.end - range.start;
+            let fetched = self.bucket.call(async |store| store.read(&path, Some(&tag), range.start, length).await);
+            let has_room = fetched.is_ok() && staging.take(CHUNK_BYTES).is_ok();
+
+            // The file's own upload may have replaced the object, and then the chunk must be fetched from the new one.
+            let mut content = self.content_once(|content| fetched.is_ok() || !content.is_storing);
+            content.fetching.remove(&chunk);
+            self.settled.notify_all();
+            let is_wanted = content.path == path && content.chunks.missing(chunk) == Some((tag, range.clone()));
+            let data =
+                fetched.and_then(|data| if data.len() as u64 == length { Ok(data) } else { Err(errno(libc::EIO)) });
+            if has_room
+                && is_wanted
+                && data.as_ref().is_ok_and(|data| self.file.write_all_at(data, range.start).is_ok())
+            {
+                content.chunks.add_clean(chunk);
+                return Ok((content, None));
+            }
+            staging.release(if has_room { CHUNK_BYTES } else { 0 });
+            if is_wanted {
+                return Ok((content, Some(data?)));
+            }
         }
-        let missing = needed.filter(|chunk| !content.has(*chunk)).count() as u64;
-        if !self.context.staging.has_space(missing * CHUNK_BYTES) {
-            content.forget_from(0, &self.context.staging);
-            content.file.set_len(0)?;
-        }
-        Ok(())
     }
 
-    /// Puts a chunk into the staging file.
-    fn stage(&self, content: &mut Content, chunk: u64) -> io::Result<()> {
-        if content.has(chunk) {
-            return Ok(());
+    /// Reads a range that lies within one chunk. The result lacks the zeros at its end.
+    fn read_in_chunk(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let (chunk, length) = (range.start / CHUNK_BYTES, (range.end - range.start) as usize);
+        let (content, unstaged) = self.load(chunk)?;
+        match unstaged {
+            Some(data) => {
+                let rest = data.get((range.start % CHUNK_BYTES) as usize..).unwrap_or_default();
+                Ok(rest[..length.min(rest.len())].to_vec())
+            }
+            None if content.chunks.has(chunk) => read_file(&self.file, range.start, length as u32),
+            None => Ok(Vec::new()),
         }
-        let staging = &self.context.staging;
-        staging.take(CHUNK_BYTES)?;
-        let staged = self.fetch(content, chunk).and_then(|data| match data {
-            Some((data, offset)) => content.file.write_all_at(&data, offset),
-            None => Ok(()),
-        });
-        match staged {
-            Ok(()) => content.mark_present(chunk),
-            Err(_) => staging.release(CHUNK_BYTES),
-        }
-        staged
     }
 
-    /// Fetches a chunk's data from the base object, if needed, and returns it with its offset.
-    fn fetch(&self, content: &Content, chunk: u64) -> io::Result<Option<(Bytes, u64)>> {
-        let Some(BaseRange { tag, start, end }) = content.missing_range(chunk) else { return Ok(None) };
-        let data = self.context.wait(self.context.backend.read(&content.path, Some(&tag), start, end - start))?;
-        if data.len() as u64 != end - start {
-            return Err(errno(libc::EIO));
+    /// Reads a range of an unchanged file from the agent's cache, if that has the object.
+    fn read_cached(&self, range: &Range<u64>) -> Option<Bytes> {
+        let Stored { tag, stores: 0 } = self.stored()? else { return None };
+        let Bucket { settings, runtime, .. } = &*self.bucket;
+        let look_up = || {
+            let (path, size) = {
+                let content = self.content();
+                (settings.path.join_path(&content.path).ok()?, content.size)
+            };
+            let open = async { tokio::time::timeout(CACHE_TIMEOUT, settings.cache.open(path, size, &tag.0)).await };
+            Some((tag.clone(), runtime.block_on(open).ok()??))
+        };
+        let cached = self.cached.get_or_init(|| Mutex::new(look_up()));
+        let (_, object) = cached.lock().ok()?.clone().filter(|(known, _)| *known == tag)?;
+        let length = (range.end - range.start) as u32;
+        let read = async { tokio::time::timeout(CACHE_TIMEOUT, object.read_at(range.start, length)).await };
+        let data = runtime.block_on(read).ok().and_then(Result::ok).filter(|data| data.len() == length as usize);
+        if data.is_none() {
+            *cached.lock().ok()? = None;
         }
-        Ok(Some((data, start)))
+        data
     }
 
-    fn read_staged(&self, content: &mut Content, offset: u64, end: u64) -> io::Result<Vec<u8>> {
-        self.make_space(content, chunks(offset, end))?;
-        let mut unstaged = Vec::new();
-        for chunk in chunks(offset, end) {
-            match self.stage(content, chunk) {
-                // The staging area is full: fall back to an uncached read.
-                Err(full) if full.raw_os_error() == Some(libc::ENOSPC) => {
-                    unstaged.extend(self.fetch(content, chunk)?);
+    /// Frees the chunks beyond `size`.
+    fn cut(&self, content: &mut Content, size: u64) -> io::Result<()> {
+        self.bucket.settings.staging.release(content.chunks.truncate(size) * CHUNK_BYTES);
+        if self.file.metadata()?.len() > size { self.file.set_len(size) } else { Ok(()) }
+    }
+}
+
+impl Held<'_> {
+    /// Runs a change of the file's data. If it fails, the file is given up, and its space is freed.
+    fn change_data(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.staged.content().check_usable()?;
+        change().inspect_err(|error| {
+            let mut content = self.staged.content();
+            tracing::warn!(path = content.path.as_str(), %error, "a write failed, so the file will not be stored");
+            content.failure = Some(error.raw_os_error().unwrap_or(libc::EIO));
+            // The space is freed with the last handle at the latest.
+            let _ = self.staged.cut(&mut content, 0);
+        })
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (staged, staging) = (self.staged, &self.staged.bucket.settings.staging);
+        let end = offset.checked_add(data.len() as u64).ok_or_else(|| errno(libc::EFBIG))?;
+        for chunk in covering(&(offset..end)) {
+            let range = offset.max(chunk * CHUNK_BYTES)..end.min((chunk + 1) * CHUNK_BYTES);
+            let part = &data[(range.start - offset) as usize..(range.end - offset) as usize];
+            while let Err(error) = self.write_in_chunk(chunk, range.start, part) {
+                // The disk may be full before the staging limit is reached.
+                if !is_full(&error) || !staging.evict() {
+                    return Err(error);
                 }
-                staged => staged?,
             }
         }
-        let length = u32::try_from(end - offset).map_err(|_| errno(libc::EINVAL))?;
-        let mut data = read_file(&content.file, offset, length)?;
-        // Zero-fill past the end of the staged data.
-        data.resize(length as usize, 0);
-        for (part, start) in unstaged {
-            let (from, to) = (start.max(offset), (start + part.len() as u64).min(end));
-            if from < to {
-                let at = |position: u64, base: u64| usize::try_from(position - base).unwrap_or(usize::MAX);
-                data[at(from, offset)..at(to, offset)].copy_from_slice(&part[at(from, start)..at(to, start)]);
-            }
-        }
-        Ok(data)
-    }
-
-    fn resize(&self, content: &mut Content, size: u64) -> io::Result<()> {
-        if size < content.size {
-            content.forget_from(size.div_ceil(CHUNK_BYTES), &self.context.staging);
-            if content.file.metadata()?.len() > size {
-                content.file.set_len(size)?;
-            }
-            if let Some((_, valid)) = &mut content.base {
-                *valid = size.min(*valid);
-            }
-        }
-        content.dirty |= size != content.size;
-        content.size = size;
-        content.modified = SystemTime::now();
+        staged.content().modified = SystemTime::now();
         Ok(())
     }
 
-    /// Truncates the file to zero bytes.
-    pub(super) fn truncate(&self) -> io::Result<()> {
-        let mut content = self.content();
-        self.resize(&mut content, 0)?;
-        content.dirty = true;
+    fn write_in_chunk(&self, chunk: u64, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (staged, staging) = (self.staged, &self.staged.bucket.settings.staging);
+        // A chunk that is overwritten whole need not be fetched.
+        let (mut content, unstaged) =
+            if data.len() as u64 == CHUNK_BYTES { (staged.content(), None) } else { staged.load(chunk)? };
+        let mut reserved = 0;
+        if unstaged.is_some() {
+            return Err(errno(libc::ENOSPC));
+        } else if !content.chunks.has(chunk) {
+            // Making room locks other files, and perhaps this one.
+            drop(content);
+            staging.take(CHUNK_BYTES)?;
+            (content, reserved) = (staged.content(), CHUNK_BYTES);
+        }
+        let written = staged.file.write_all_at(data, offset);
+        // A chunk that was staged counts as written even after a failure, because a part of the write may have arrived.
+        let is_new = (written.is_ok() || content.chunks.has(chunk)) && content.chunks.mark_written(chunk);
+        staging.release(if is_new { 0 } else { reserved });
+        written?;
+        content.size = content.size.max(offset + data.len() as u64);
+        content.has_new_data = true;
         Ok(())
     }
 
-    /// Marks the file unlinked, after staging all remaining chunks for its open handles.
+    /// Sets the file's size.
+    pub(super) fn resize(&self, size: u64) -> io::Result<()> {
+        self.change_data(|| {
+            let mut content = self.staged.content();
+            if size < content.size {
+                self.staged.cut(&mut content, size)?;
+            }
+            // Lock files are truncated for each attempt to lock them, which is not worth an upload.
+            if size != content.size {
+                (content.size, content.modified, content.has_new_data) = (size, SystemTime::now(), true);
+            }
+            Ok(())
+        })
+    }
+
+    /// Marks the file unlinked, after staging its remaining chunks for the open handles.
     pub(super) fn detach(&self) -> io::Result<()> {
-        let mut content = self.content();
-        for chunk in chunks(0, content.size) {
-            if content.missing_range(chunk).is_some() {
-                match self.stage(&mut content, chunk) {
-                    // A file larger than the staging area can still be removed. Later reads of its unstaged chunks will
-                    // fail.
-                    Err(full) if full.raw_os_error() == Some(libc::ENOSPC) && !content.dirty => break,
-                    staged => staged?,
-                }
+        let (size, has_new_data) = {
+            let mut content = self.staged.content();
+            // From now on, its chunks are not evicted.
+            content.is_gone = true;
+            (content.chunks.base.as_ref().map_or(0, |base| base.valid_bytes), content.has_new_data)
+        };
+        for chunk in covering(&(0..size)) {
+            let error = match self.staged.load(chunk).map(|(_content, unstaged)| unstaged) {
+                Ok(None) => continue,
+                Ok(Some(_)) => errno(libc::ENOSPC),
+                Err(error) => error,
+            };
+            // A file that is larger than the staging area, or that was replaced from outside, can still be removed.
+            // Later reads of its unstaged chunks will fail.
+            if !has_new_data && matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::ESTALE | libc::ENOENT)) {
+                break;
             }
+            self.attach();
+            return Err(error);
         }
-        content.gone = true;
         Ok(())
     }
 
     /// Reverts `detach`.
     pub(super) fn attach(&self) {
-        self.content().gone = false;
+        self.staged.content().is_gone = false;
     }
 
-    /// Moves the file to `to`, uploading it unless the store has already `copied` it.
-    pub(super) fn move_to(&self, to: &RelativePath, copied: Option<Tag>) -> io::Result<()> {
-        let mut content = self.content();
-        let from = std::mem::replace(&mut content.path, to.clone());
-        if let Some(tag) = copied {
-            let size = content.size;
-            content.base = Some((tag, size));
-            return Ok(());
+    /// Gives the file the path `to`. If the store has copied the object with the first tag there, the copy has the second.
+    pub(super) fn moved(&self, to: &RelativePath, copied: Option<&(Tag, Tag)>) {
+        let mut content = self.staged.content();
+        content.path = to.clone();
+        if let (Some(base), Some((old, new))) = (&mut content.chunks.base, copied)
+            && base.tag == *old
+        {
+            base.tag = new.clone();
         }
-        let uploaded = self.upload(&mut content, &from);
-        if uploaded.is_err() {
-            content.path = from;
-        }
-        uploaded
     }
 
-    /// Uploads the file if it is dirty.
-    fn upload_if_dirty(&self) -> io::Result<()> {
-        let mut content = self.content();
-        if !content.is_dirty() {
-            return Ok(());
-        }
-        let path = content.path.clone();
-        self.upload(&mut content, &path)
-    }
-
-    /// Uploads the file to its path; unstaged ranges come from its base version, at `from`.
-    fn upload(&self, content: &mut Content, from: &RelativePath) -> io::Result<()> {
-        let (backend, entry, path) = (&self.context.backend, content.entry(), content.path.clone());
-        let unchanged = !content.dirty && content.base.is_some() && content.size <= MAX_SERVER_SIDE_COPY_BYTES;
-        let tag = if unchanged && content.dirty_metadata && *from == path {
-            self.context.wait(backend.copy(&path, &path, content.size, Some(&entry)))?.tag
-        } else {
-            self.upload_contents(content, from)?
+    /// Uploads the file to the path `to`, which it has from then on.
+    pub(super) fn store_at(&self, to: &RelativePath) -> io::Result<()> {
+        let staged = self.staged;
+        let upload = {
+            let mut content = staged.content();
+            content.check_usable()?;
+            content.is_storing = true;
+            let Content { size, mode, modified, has_new_data, .. } = *content;
+            let entry = FileEntry { size, mtime_ns: nanoseconds(modified), mode, digest: None };
+            let (chunks, from) = (content.chunks.clone(), content.path.clone());
+            Upload { bucket: &staged.bucket, file: &staged.file, chunks, from, to, entry, has_new_data }
         };
-        self.context.seen.remove(&path);
-        content.base = Some((tag, content.size));
-        (content.dirty, content.dirty_metadata) = (false, false);
+        let stored = upload.run();
+        staged.bucket.forget(to);
+        let mut content = staged.content();
+        content.is_storing = false;
+        staged.settled.notify_all();
+        content.chunks.stored_as(Base { tag: stored?, valid_bytes: upload.entry.size });
+        content.path = to.clone();
+        content.stores += 1;
+        (content.has_new_data, content.has_new_metadata) = (false, false);
         Ok(())
-    }
-
-    fn upload_contents(&self, content: &Content, from: &RelativePath) -> io::Result<Tag> {
-        let (context, path) = (&self.context, &content.path);
-        let mut uploader = Uploader::new(context.backend.clone(), path.clone(), content.entry(), Attributes::default());
-        let _record = if content.size > uploader.part_size() {
-            let upload = context.wait(uploader.begin())?;
-            let record =
-                context.staging.record_upload(&Unfinished { target: context.target, path: path.to_string(), upload });
-            Some(record.inspect_err(|_| drop(context.wait(uploader.abort())))?)
-        } else {
-            None
-        };
-        let failed = |source| TransferError::Io {
-            op: "read",
-            backend: context.backend.name().to_owned(),
-            path: path.to_string(),
-            source,
-        };
-        let read = |start: u64, length: u64| async move {
-            self.gather(content, from, start, start + length).await.map_err(failed)
-        };
-        Ok(context.wait(uploader.run(CONCURRENT_PARTS, read))?.tag)
-    }
-
-    /// Assembles a range from staged chunks and the base object.
-    async fn gather(&self, content: &Content, from: &RelativePath, start: u64, end: u64) -> io::Result<Bytes> {
-        let length = u32::try_from(end - start).map_err(|_| errno(libc::EFBIG))?;
-        let mut data = read_file(&content.file, start, length)?;
-        data.resize(length as usize, 0);
-        for chunk in chunks(start, end) {
-            let Some(BaseRange { tag, start: first, end: last }) = content.missing_range(chunk) else { continue };
-            let last = last.min(end);
-            let read = self.context.backend.read(from, Some(&tag), first, last - first).await;
-            let read = read.map_err(|error| to_io_error(&error))?;
-            let at = |position: u64| usize::try_from(position - start).unwrap_or(usize::MAX);
-            if read.len() as u64 != last - first {
-                return Err(errno(libc::EIO));
-            }
-            data[at(first)..at(last)].copy_from_slice(&read);
-        }
-        Ok(data.into())
     }
 }
 
-/// The owner reported for all entries, since buckets store none.
-pub(super) fn default_owner() -> (u32, u32) {
-    (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw())
+impl Evictable for Staged {
+    fn evict(&self) -> u64 {
+        let mut content = self.content();
+        if content.is_gone || content.is_storing {
+            return 0;
+        }
+        let Some(chunk) = content.chunks.evict() else { return 0 };
+        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        // Where the file system cannot make holes, the space is freed when the file is closed.
+        let _ = fallocate(&self.file, hole, (chunk * CHUNK_BYTES).cast_signed(), CHUNK_BYTES.cast_signed());
+        CHUNK_BYTES
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        let freed = self.content().chunks.truncate(0);
+        self.bucket.settings.staging.release(freed * CHUNK_BYTES);
+    }
 }
 
 impl OpenFile for Staged {
     fn attr(&self) -> io::Result<Attr> {
-        let content = self.content();
+        let (content, owner) = (self.content(), self.bucket.settings.owner);
         Ok(Attr {
             number: self.number,
             identity: self.identity,
@@ -437,8 +415,8 @@ impl OpenFile for Staged {
             size: content.size,
             blocks: content.size.div_ceil(512),
             mode: content.mode,
-            links: u32::from(!content.gone),
-            owner: default_owner(),
+            links: u32::from(!content.is_gone),
+            owner: (owner.uid, owner.gid),
             accessed: content.modified,
             modified: content.modified,
             changed: content.modified,
@@ -447,60 +425,54 @@ impl OpenFile for Staged {
 
     fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>> {
         if how.truncate {
-            self.truncate()?;
+            self.hold().resize(0)?;
         }
         Ok(self)
     }
 
+    fn would_store_empty_file(&self) -> bool {
+        let content = self.content();
+        content.size == 0 && content.is_dirty()
+    }
+
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
-        let mut content = self.content();
-        let end = offset.saturating_add(u64::from(length)).min(content.size);
-        if end <= offset { Ok(Vec::new()) } else { self.read_staged(&mut content, offset, end) }
+        let end = offset.saturating_add(u64::from(length)).min(self.content().size);
+        if end <= offset {
+            return Ok(Vec::new());
+        }
+        if let Some(data) = self.read_cached(&(offset..end)) {
+            return Ok(data.into());
+        }
+        let mut data = Vec::new();
+        for chunk in covering(&(offset..end)) {
+            let range = offset.max(chunk * CHUNK_BYTES)..end.min((chunk + 1) * CHUNK_BYTES);
+            let part = self.read_in_chunk(range.clone())?;
+            if data.is_empty() {
+                data = part
+            } else {
+                data.extend(part)
+            }
+            data.resize((range.end - offset) as usize, 0);
+        }
+        Ok(data)
     }
 
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()> {
-        let mut content = self.content();
-        let offset = if append { content.size } else { offset };
-        let end = offset.checked_add(data.len() as u64).ok_or_else(|| errno(libc::EFBIG))?;
-        self.make_space(&mut content, chunks(offset, end))?;
-        // Chunks that are overwritten whole need not be fetched. They count as staged only once the write has
-        // succeeded.
-        let mut replaced = Vec::new();
-        for chunk in chunks(offset, end) {
-            let whole = offset <= chunk * CHUNK_BYTES && (chunk + 1) * CHUNK_BYTES <= end;
-            if whole && content.missing_range(chunk).is_some() {
-                replaced.push(chunk);
-            } else {
-                self.stage(&mut content, chunk)?;
-            }
-        }
-        let (staging, reserved) = (&self.context.staging, replaced.len() as u64 * CHUNK_BYTES);
-        staging.take(reserved)?;
-        content.file.write_all_at(data, offset).inspect_err(|_| staging.release(reserved))?;
-        for chunk in replaced {
-            content.mark_present(chunk);
-        }
-        content.size = content.size.max(end);
-        content.modified = SystemTime::now();
-        content.dirty = true;
-        Ok(())
+        let held = self.hold();
+        let offset = if append { self.content().size } else { offset };
+        held.change_data(|| held.write(offset, data))
     }
 
     fn change(&self, changes: &Changes) -> io::Result<()> {
+        let held = self.hold();
+        changes.size.map_or(Ok(()), |size| held.resize(size))?;
         let mut content = self.content();
-        if let Some(size) = changes.size {
-            self.resize(&mut content, size)?;
-        }
-        if let Some(mode) = changes.mode {
-            content.mode = mode;
-            content.dirty_metadata = true;
+        if let Some(mode) = changes.mode.filter(|mode| *mode != content.mode) {
+            (content.mode, content.has_new_metadata) = (mode, true);
         }
         if let Some(time) = changes.modified {
-            content.modified = match time {
-                Time::Now => SystemTime::now(),
-                Time::At(time) => time,
-            };
-            content.dirty_metadata = true;
+            content.modified = if let Time::At(time) = time { time } else { SystemTime::now() };
+            content.has_new_metadata = true;
         }
         Ok(())
     }
@@ -509,17 +481,23 @@ impl OpenFile for Staged {
         if mode != 0 {
             return Err(errno(libc::EOPNOTSUPP));
         }
-        let mut content = self.content();
         let end = offset.checked_add(length).ok_or_else(|| errno(libc::EFBIG))?;
-        let size = content.size.max(end);
-        self.resize(&mut content, size)
+        let held = self.hold();
+        let size = self.content().size.max(end);
+        held.resize(size)
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.upload_if_dirty()
+        let held = self.hold();
+        let path = {
+            let content = self.content();
+            content.check_usable()?;
+            content.is_dirty().then(|| content.path.clone())
+        };
+        path.map_or(Ok(()), |path| held.store_at(&path))
     }
 
     fn sync(&self, _data_only: bool) -> io::Result<()> {
-        self.upload_if_dirty()
+        self.flush()
     }
 }

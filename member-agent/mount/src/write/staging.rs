@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use nix::libc;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,15 @@ pub struct Unfinished {
     pub upload: String,
 }
 
+/// A staged file that may hold data which can be fetched again.
+pub trait Evictable: Send + Sync {
+    /// Drops some of that data, and returns how many reserved bytes it took.
+    fn evict(&self) -> u64;
+}
+
 struct Inner {
+    /// The staged files, oldest first.
+    files: Mutex<Vec<Weak<dyn Evictable>>>,
     directory: PathBuf,
     most: u64,
     used: AtomicU64,
@@ -65,7 +73,10 @@ impl Staging {
             fs::remove_file(&path)?;
         }
         let (used, next) = (AtomicU64::new(0), AtomicU64::new(1));
-        Ok((Self(Arc::new(Inner { directory: directory.to_owned(), most, used, next })), unfinished))
+        Ok((
+            Self(Arc::new(Inner { files: Mutex::default(), directory: directory.to_owned(), most, used, next })),
+            unfinished,
+        ))
     }
 
     /// Recreates the directory: unmounting removes it, but files that are still open need it.
@@ -91,20 +102,35 @@ impl Staging {
         self.0.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Reserves space.
+    /// Makes a file's data a candidate for eviction.
+    pub fn register(&self, file: &Arc<dyn Evictable>) {
+        let mut files = self.0.files.lock().unwrap_or_else(PoisonError::into_inner);
+        files.retain(|file| file.strong_count() > 0);
+        files.push(Arc::downgrade(file));
+    }
+
+    /// Drops some data that can be fetched again, and returns whether there was any. The caller must not hold the lock
+    /// of any file's state.
+    #[must_use]
+    pub fn evict(&self) -> bool {
+        let files = self.0.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let freed = files.iter().filter_map(Weak::upgrade).map(|file| file.evict()).find(|bytes| *bytes > 0);
+        freed.inspect(|bytes| self.release(*bytes)).is_some()
+    }
+
+    /// Reserves space, and [evicts](Self::evict) for it if necessary.
     ///
     /// # Errors
     /// `ENOSPC` if the limit would be exceeded.
     pub fn take(&self, bytes: u64) -> io::Result<()> {
         let fits = |used: u64| used.checked_add(bytes).filter(|used| *used <= self.0.most);
-        let taken = self.0.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits);
-        taken.map(drop).map_err(|_| errno(libc::ENOSPC))
-    }
-
-    /// Whether [`Self::take`] would succeed now.
-    #[must_use]
-    pub fn has_space(&self, bytes: u64) -> bool {
-        self.used().saturating_add(bytes) <= self.0.most
+        let reserve = || self.0.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok();
+        while !reserve() {
+            if !self.evict() {
+                return if reserve() { Ok(()) } else { Err(errno(libc::ENOSPC)) };
+            }
+        }
+        Ok(())
     }
 
     /// Releases reserved space.
@@ -112,9 +138,8 @@ impl Staging {
         self.0.used.fetch_sub(bytes, Ordering::AcqRel);
     }
 
-    /// The reserved bytes.
-    #[must_use]
-    pub fn used(&self) -> u64 {
+    #[cfg(test)]
+    fn used(&self) -> u64 {
         self.0.used.load(Ordering::Acquire)
     }
 

@@ -46,6 +46,7 @@ impl Serving {
             hidden: Vec::new(),
             protected: Vec::new(),
             confined: false,
+            owner: None,
             hold: None,
         }
     }

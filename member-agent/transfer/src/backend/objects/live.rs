@@ -39,6 +39,19 @@ pub struct Level {
     pub empty: bool,
 }
 
+/// An object at any depth below a directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Descendant {
+    /// The object's path below the backend's root.
+    pub path: RelativePath,
+    /// Whether the object marks a directory.
+    pub is_marker: bool,
+    /// The object's size in bytes.
+    pub size: u64,
+    /// The object's version.
+    pub tag: Tag,
+}
+
 impl Objects {
     /// The backend, if it is S3.
     pub(crate) fn if_s3(backend: &dyn Reader) -> Option<&Self> {
@@ -101,6 +114,27 @@ impl Objects {
             stream::iter(to_stat).map(stat).buffer_unordered(CONCURRENCY).try_collect().await?;
         found.extend(stats.into_iter().flatten());
         Ok(found)
+    }
+
+    /// All objects below a directory. `None` if there are more than `most`, or if one of their keys is no valid path.
+    ///
+    /// # Errors
+    /// If a list request fails.
+    pub async fn descendants(
+        &self,
+        directory: &RelativePath,
+        most: usize,
+    ) -> Result<Option<Vec<Descendant>>, TransferError> {
+        let prefix = self.marker(directory);
+        let mut objects = self.first(&prefix, "", most + 2).await?;
+        objects.retain(|object| object.key != prefix);
+        let descendant = |object: &Object| {
+            let inside = object.key.strip_prefix(&prefix)?;
+            let marked = inside.strip_suffix('/').filter(|_| object.size == 0);
+            let path = directory.join_path(&RelativePath::parse(marked.unwrap_or(inside)).ok()?).ok()?;
+            Some(Descendant { path, is_marker: marked.is_some(), size: object.size, tag: object.tag() })
+        };
+        Ok(if objects.len() > most { None } else { objects.iter().map(descendant).collect() })
     }
 
     /// A page of the entries directly below the root, as [`Detail::Tags`] shows them, and the token of

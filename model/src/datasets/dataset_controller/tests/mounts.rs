@@ -29,13 +29,14 @@ fn mount_messages(world: &World) -> Vec<(DatasetMountPhase, String)> {
 }
 
 #[test]
-fn writable_mount_uses_the_sources_and_no_cache() {
+fn writable_mount_of_a_bucket_uses_the_sources_and_a_cache_on_demand() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     world.mount("m", "a", "/mnt");
     writable(&mut world, "ReadWriteMany");
     let works: Vec<Work> = world.plan().assignments.into_iter().map(|(_, work)| work.0).collect();
-    let [Work::Mount(work)] = &works[..] else { panic!("{works:?}") };
+    let [Work::Cache(cache), Work::Mount(work)] = &works[..] else { panic!("{works:?}") };
+    assert!(cache.on_demand);
     assert_eq!((work.write_targets.len(), work.root.as_str()), (1, ""), "a new version does not change the assignment");
     world.mounts[0].spec.read_only = true;
     let kinds: Vec<String> = world.plan().assignments.into_iter().map(|(_, work)| work.0.id()).collect();

@@ -1,0 +1,147 @@
+//! The state that a bucket's write target shares with its open files: the connection to the store, and the attributes
+//! that were seen there.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant, SystemTime};
+
+use fluvial_base::backoff::Backoff;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::owner::Owner;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::Found;
+use fluvial_transfer::backend::objects::Objects;
+use nix::libc;
+use quick_cache::unsync::Cache;
+use tokio::runtime::Handle;
+
+use crate::files::{ObjectCache, SOURCE_TIMEOUT};
+use crate::write::backend::errno;
+use crate::write::staging::Staging;
+
+/// How long the attributes of an object are used without asking the store again.
+const ATTR_CACHE_TTL: Duration = Duration::from_secs(1);
+/// Attribute cache capacity, at about 300 bytes per file.
+const ATTR_CACHE_CAPACITY: usize = 20_000;
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// What a bucket is to its mount.
+pub struct Settings {
+    /// The write target's index within the mount.
+    pub index: usize,
+    /// The write target's path in the dataset.
+    pub path: RelativePath,
+    /// The owner that all entries show, since buckets store none.
+    pub owner: Owner,
+    /// Where the mount stages files.
+    pub staging: Staging,
+    /// Where unchanged objects may be read instead.
+    pub cache: Arc<dyn ObjectCache>,
+}
+
+pub(super) struct Bucket {
+    pub settings: Settings,
+    pub runtime: Handle,
+    /// Replaced when the credentials change.
+    store: RwLock<Arc<Objects>>,
+    /// For each path, when the store was asked and what it answered, or when this mount last changed the path.
+    seen: Mutex<Cache<RelativePath, (Instant, Option<Found>)>>,
+}
+
+impl Bucket {
+    pub fn new(store: Objects, settings: Settings, runtime: Handle) -> Self {
+        let seen = Mutex::new(Cache::new(ATTR_CACHE_CAPACITY));
+        Self { settings, runtime, store: RwLock::new(Arc::new(store)), seen }
+    }
+
+    pub fn set_store(&self, store: Objects) {
+        *self.store.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(store);
+    }
+
+    pub fn store(&self) -> Arc<Objects> {
+        self.store.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Blocks until a call to the store completes. During an outage, the call is repeated for [`SOURCE_TIMEOUT`].
+    pub fn call<T>(&self, call: impl AsyncFnMut(&Arc<Objects>) -> Result<T, TransferError>) -> io::Result<T> {
+        self.runtime.block_on(self.with_retries(call))
+    }
+
+    /// The asynchronous form of [`Self::call`].
+    pub async fn with_retries<T>(
+        &self,
+        mut call: impl AsyncFnMut(&Arc<Objects>) -> Result<T, TransferError>,
+    ) -> io::Result<T> {
+        let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
+        let mut failing_since = None;
+        loop {
+            match call(&self.store()).await {
+                Err(error) if is_outage(&error) && failing_since.is_none() => {
+                    let error = &error as &dyn std::error::Error;
+                    tracing::warn!(error, "a call waits for the source, for up to {SOURCE_TIMEOUT:?}");
+                    failing_since = Some(Instant::now());
+                }
+                Err(error) if is_outage(&error) && failing_since.is_some_and(|it| it.elapsed() < SOURCE_TIMEOUT) => {}
+                ended => return ended.map_err(|error| to_io_error(&error)),
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// What the store said about a path a moment ago.
+    pub fn seen(&self, path: &RelativePath) -> Option<Found> {
+        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.get(path).filter(|(asked, _)| asked.elapsed() < ATTR_CACHE_TTL)?.1.clone()
+    }
+
+    /// Remembers the answer to a request that was sent at `asked`, unless something newer is known.
+    pub fn remember(&self, path: &RelativePath, asked: Instant, found: Option<Found>) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.peek(path).is_none_or(|(known, _)| *known <= asked) {
+            seen.insert(path.clone(), (asked, found));
+        }
+    }
+
+    /// Discards what is known about a path that has been changed, and the answers that are still on their way.
+    pub fn forget(&self, path: &RelativePath) {
+        self.remember(path, Instant::now(), None);
+    }
+}
+
+fn is_outage(error: &TransferError) -> bool {
+    use TransferError::{Changed, Io, SourceChanged};
+    error.is_transient() && !matches!(error, Changed { .. } | SourceChanged { .. } | Io { .. })
+}
+
+/// Maps a store error to an errno.
+fn to_io_error(error: &TransferError) -> io::Error {
+    let number = match error {
+        TransferError::NotFound { .. } => return errno(libc::ENOENT),
+        TransferError::CredentialsRefused { .. } | TransferError::Denied { .. } | TransferError::Refused { .. } => {
+            libc::EACCES
+        }
+        TransferError::ReadOnly { .. } => libc::EROFS,
+        TransferError::NoSpace { .. } => libc::ENOSPC,
+        TransferError::Changed { .. } => libc::ESTALE,
+        TransferError::Io { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
+        _ => libc::EIO,
+    };
+    tracing::warn!(error = error as &dyn std::error::Error, "the source rejected a request");
+    errno(number)
+}
+
+/// Converts a time to Unix nanoseconds, as manifests store it.
+pub(super) fn nanoseconds(time: SystemTime) -> i64 {
+    let nanoseconds = |since: Duration| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
+    match time.duration_since(SystemTime::UNIX_EPOCH) {
+        Ok(since) => nanoseconds(since),
+        Err(before) => -nanoseconds(before.duration()),
+    }
+}
+
+/// Converts Unix nanoseconds to a time.
+pub(super) fn system_time(nanoseconds: i64) -> SystemTime {
+    let distance = Duration::from_nanos(nanoseconds.unsigned_abs());
+    if nanoseconds < 0 { SystemTime::UNIX_EPOCH - distance } else { SystemTime::UNIX_EPOCH + distance }
+}

@@ -1,0 +1,143 @@
+//! Renames in a bucket, which can only copy and delete objects.
+//!
+//! Invariant: nothing is deleted before all that is renamed exists under its new name.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+
+use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_transfer::backend::objects::live::{Descendant, MAX_SERVER_SIDE_COPY_BYTES};
+use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use nix::libc;
+
+use super::{Current, S3Target};
+use crate::write::backend::{OpenFile as _, errno};
+use crate::write::nodes::bad_path;
+use crate::write::staged::Staged;
+
+/// The most objects that the rename of a directory moves. The kernel blocks the parent directories meanwhile.
+const MAX_OBJECTS: usize = 1000;
+const CONCURRENT_OBJECTS: usize = 16;
+
+/// An object below a directory that is being renamed.
+struct Move {
+    object: Descendant,
+    from: RelativePath,
+    to: RelativePath,
+}
+
+fn is_directory(current: &Current) -> bool {
+    matches!(current, Current::Stored(found) if found.entry.is_directory())
+}
+
+impl S3Target {
+    pub(super) fn rename_entry(&self, from: &RelativePath, to: &RelativePath, replace: bool) -> io::Result<()> {
+        let source = self.current(from, Self::stat_uncached)?;
+        match self.find(to)?.map(|target| (is_directory(&source), is_directory(&target))) {
+            Some(_) if !replace => return Err(errno(libc::EEXIST)),
+            Some((true, false)) => return Err(errno(libc::ENOTDIR)),
+            Some((false, true)) => return Err(errno(libc::EISDIR)),
+            Some((true, true)) if !self.is_empty(to)? => return Err(errno(libc::ENOTEMPTY)),
+            _ => {}
+        }
+        match source {
+            Current::Open(staged) => self.rename_open_file(&staged, from, to),
+            Current::Stored(Found { entry: Entry::Directory { mode }, .. }) => self.rename_directory(from, to, mode),
+            Current::Stored(found) => {
+                self.copy_file(from, to, found.entry.totals().bytes)?;
+                // A reader may still have an earlier object of this name open.
+                self.table().remove(from);
+                self.remove(from)
+            }
+        }
+    }
+
+    fn copy_file(&self, from: &RelativePath, to: &RelativePath, size: u64) -> io::Result<Tag> {
+        if size > MAX_SERVER_SIDE_COPY_BYTES {
+            return Err(errno(libc::EXDEV));
+        }
+        self.replacing(to, || self.bucket.call(async |store| Ok(store.copy(from, to, size, None).await?.tag)))
+    }
+
+    fn rename_open_file(&self, staged: &Arc<Staged>, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
+        let held = staged.hold();
+        let is_new = staged.is_new();
+        match staged.stored() {
+            Some(stored) => {
+                let copy = self.copy_file(from, to, staged.attr()?.size)?;
+                held.moved(to, Some(&(stored.tag, copy)));
+            }
+            None => self.replacing(to, || held.store_at(to))?,
+        }
+        self.table().remove(from);
+        self.keep(to, staged);
+        drop(held);
+        self.changed_entry(from);
+        if is_new { Ok(()) } else { self.remove(from) }
+    }
+
+    fn rename_directory(&self, from: &RelativePath, to: &RelativePath, mode: u32) -> io::Result<()> {
+        let new_path = |path: &RelativePath| {
+            let inside = path.strip_prefix(from).ok_or_else(|| errno(libc::EINVAL))?;
+            to.join_path(&inside).map_err(|error| bad_path(&error))
+        };
+        // No open file may be uploaded between the listing and the deletion.
+        let open = self.all_staged(|path| path.strip_prefix(from).is_some());
+        let held: Vec<_> =
+            open.iter().map(|(path, staged)| Ok((staged.hold(), new_path(path)?))).collect::<io::Result<_>>()?;
+        let objects = self.bucket.call(async |store| store.descendants(from, MAX_OBJECTS).await)?;
+        let objects = objects.filter(|all| all.iter().all(|object| object.size <= MAX_SERVER_SIDE_COPY_BYTES));
+        let plan = |object: Descendant| Ok(Move { from: object.path.clone(), to: new_path(&object.path)?, object });
+        let moves: Vec<Move> =
+            objects.ok_or_else(|| errno(libc::EXDEV))?.into_iter().map(plan).collect::<io::Result<_>>()?;
+
+        let copies = self.bucket.runtime.block_on(self.copy_all(&moves))?;
+        self.put_directory(to, mode)?;
+        self.changed_entry(to);
+        for ((path, staged), (held, new_path)) in open.iter().zip(held) {
+            held.moved(&new_path, copies.get(path));
+            self.table().remove(path);
+            self.keep(&new_path, staged);
+        }
+        self.bucket.runtime.block_on(self.remove_all(moves.iter().map(|it| &it.from)))?;
+        self.remove(from)
+    }
+
+    /// Copies the objects, and returns the old and the new tag of each by its old path. A failure removes the copies.
+    async fn copy_all(&self, moves: &[Move]) -> io::Result<HashMap<RelativePath, (Tag, Tag)>> {
+        let copy = async |Move { object, from, to }: &Move| {
+            let copied = self.bucket.with_retries(async |store| {
+                if !object.is_marker {
+                    return Ok(store.copy(from, to, object.size, None).await?.tag);
+                }
+                match store.directory_mode(from).await? {
+                    Some(mode) => store.put_directory(to, mode).await?,
+                    None => store.make_directory(to, true).await?,
+                }
+                Ok(object.tag.clone())
+            });
+            let copied = copied.await;
+            self.bucket.forget(to);
+            copied.map(|tag| (from.clone(), (object.tag.clone(), tag)))
+        };
+        let copies = stream::iter(moves).map(copy).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await;
+        if copies.is_err()
+            && let Err(error) = self.remove_all(moves.iter().map(|it| &it.to)).await
+        {
+            tracing::warn!(%error, "a directory could not be renamed, and some copies stay under the new name");
+        }
+        copies
+    }
+
+    async fn remove_all(&self, paths: impl Iterator<Item = &RelativePath>) -> io::Result<()> {
+        let remove = async |path: &RelativePath| {
+            let removed = self.bucket.with_retries(async |store| store.remove(path).await).await;
+            // Directories without a marker vanish with their last object.
+            std::iter::successors(Some(path.clone()), RelativePath::parent).for_each(|path| self.bucket.forget(&path));
+            removed
+        };
+        stream::iter(paths).map(remove).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await
+    }
+}

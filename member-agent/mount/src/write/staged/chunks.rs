@@ -1,0 +1,103 @@
+//! Which chunks of a staged file are on the local disk, and where the others come from.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use fluvial_transfer::backend::Tag;
+
+/// The unit in which a file is staged.
+pub const CHUNK_BYTES: u64 = 1 << 20;
+
+/// The chunks that a range of bytes touches.
+pub(super) fn covering(bytes: &Range<u64>) -> Range<u64> {
+    bytes.start / CHUNK_BYTES..bytes.end.div_ceil(CHUNK_BYTES)
+}
+
+/// The stored object on which a file is based.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Base {
+    pub tag: Tag,
+    /// How many of its bytes still belong to the file. A truncation lowers this.
+    pub valid_bytes: u64,
+}
+
+/// A chunk that is not staged has the bytes of the base object, and zeros beyond them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Chunks {
+    /// `None` for a file that has never been stored.
+    pub base: Option<Base>,
+    /// The staged chunks that can be fetched again.
+    clean: BTreeSet<u64>,
+    /// The staged chunks that exist only here.
+    written: BTreeSet<u64>,
+}
+
+impl Chunks {
+    pub fn based_on(base: Option<Base>) -> Self {
+        Self { base, ..Self::default() }
+    }
+
+    pub fn has(&self, chunk: u64) -> bool {
+        self.clean.contains(&chunk) || self.written.contains(&chunk)
+    }
+
+    /// The tag and the bytes that must be fetched from the base object to know a chunk, if any.
+    pub fn missing(&self, chunk: u64) -> Option<(Tag, Range<u64>)> {
+        let Base { tag, valid_bytes } = self.base.as_ref()?;
+        let start = chunk * CHUNK_BYTES;
+        (start < *valid_bytes && !self.has(chunk))
+            .then(|| (tag.clone(), start..(start + CHUNK_BYTES).min(*valid_bytes)))
+    }
+
+    pub fn add_clean(&mut self, chunk: u64) {
+        self.clean.insert(chunk);
+    }
+
+    /// Returns whether the chunk is new, and so takes space that it did not take before.
+    pub fn mark_written(&mut self, chunk: u64) -> bool {
+        let was_clean = self.clean.remove(&chunk);
+        self.written.insert(chunk) && !was_clean
+    }
+
+    /// Removes a clean chunk: the first, which a sequential reader has passed.
+    pub fn evict(&mut self) -> Option<u64> {
+        self.clean.pop_first()
+    }
+
+    /// Cuts the file at `size`, and returns the number of chunks that this frees.
+    pub fn truncate(&mut self, size: u64) -> u64 {
+        self.base.iter_mut().for_each(|base| base.valid_bytes = base.valid_bytes.min(size));
+        let first = size.div_ceil(CHUNK_BYTES);
+        (self.clean.split_off(&first).len() + self.written.split_off(&first).len()) as u64
+    }
+
+    /// Records that the whole file is now the object `base`.
+    pub fn stored_as(&mut self, base: Base) {
+        self.clean.append(&mut self.written);
+        self.base = Some(base);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_chunks_that_the_store_has_are_evicted_or_fetched() {
+        const MIB: u64 = CHUNK_BYTES;
+        let base = |tag: &str, valid_bytes| Base { tag: Tag(tag.into()), valid_bytes };
+        let mut chunks = Chunks::based_on(Some(base("old", 3 * MIB + 5)));
+        let missing = |chunks: &Chunks| (0..5).map(|chunk| Some(chunks.missing(chunk)?.1)).collect::<Vec<_>>();
+        chunks.add_clean(0);
+        chunks.add_clean(1);
+        assert_eq!([0, 4, 4].map(|chunk| chunks.mark_written(chunk)), [false, true, false]);
+        assert_eq!(missing(&chunks), [None, None, Some(2 * MIB..3 * MIB), Some(3 * MIB..3 * MIB + 5), None]);
+        assert_eq!([chunks.evict(), chunks.evict()], [Some(1), None]);
+
+        assert_eq!(chunks.truncate(MIB + 7), 1);
+        assert_eq!(missing(&chunks), [None, Some(MIB..MIB + 7), None, None, None]);
+        chunks.stored_as(base("new", MIB + 7));
+        assert_eq!(chunks.evict(), Some(0));
+        assert_eq!(chunks.missing(0), Some((Tag("new".into()), 0..MIB)));
+    }
+}

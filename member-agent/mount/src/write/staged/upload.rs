@@ -1,0 +1,93 @@
+//! Stores one state of a staged file as an object.
+
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::manifest::{File as FileEntry, RelativePath};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::objects::Objects;
+use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
+use fluvial_transfer::backend::uploader::Uploader;
+use fluvial_transfer::backend::{Attributes, Reader, StorageBackend, Tag};
+
+use super::chunks::{Chunks, covering};
+use crate::files::read_file;
+use crate::write::backend::errno;
+use crate::write::bucket::Bucket;
+use crate::write::staging::{Unfinished, UploadRecord};
+
+/// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
+const CONCURRENT_PARTS: usize = 4;
+
+pub(super) struct Upload<'a> {
+    pub bucket: &'a Bucket,
+    pub file: &'a File,
+    pub chunks: Chunks,
+    /// The path of the base object.
+    pub from: RelativePath,
+    pub to: &'a RelativePath,
+    pub entry: FileEntry,
+    pub has_new_data: bool,
+}
+
+impl Upload<'_> {
+    /// Blocks until the file is stored, and returns the object's tag.
+    pub fn run(&self) -> io::Result<Tag> {
+        let Self { bucket, from, to, entry, .. } = self;
+        if !self.has_new_data && self.chunks.base.is_some() && entry.size <= MAX_SERVER_SIDE_COPY_BYTES {
+            return bucket.call(async |store| Ok(store.copy(from, to, entry.size, Some(entry)).await?.tag));
+        }
+        let mut unfinished = None;
+        bucket.call(async |store| self.attempt(store, &mut unfinished).await)
+    }
+
+    /// `unfinished` is the multipart upload of the last attempt, which an outage may have kept from being aborted.
+    async fn attempt(
+        &self,
+        store: &Arc<Objects>,
+        unfinished: &mut Option<(String, UploadRecord)>,
+    ) -> Result<Tag, TransferError> {
+        if let Some((id, _)) = unfinished
+            && let Err(error) = store.abort(self.to, id).await
+            && error.is_transient()
+        {
+            return Err(error);
+        }
+        *unfinished = None;
+        let mut uploader = Uploader::new(store.clone(), self.to.clone(), self.entry, Attributes::default());
+        if self.entry.size > uploader.part_size() {
+            let (upload, settings) = (uploader.begin().await?, &self.bucket.settings);
+            let record = Unfinished { target: settings.index, path: self.to.to_string(), upload };
+            match settings.staging.record_upload(&record) {
+                Ok(recorded) => *unfinished = Some((record.upload, recorded)),
+                Err(error) => {
+                    uploader.abort().await?;
+                    return Err(self.local_error(store, error));
+                }
+            }
+        }
+        Ok(uploader.run(CONCURRENT_PARTS, |start, length| self.gather(store, start..start + length)).await?.tag)
+    }
+
+    /// Assembles a range from staged chunks and the base object. The range begins with a chunk.
+    async fn gather(&self, store: &Objects, range: Range<u64>) -> Result<Bytes, TransferError> {
+        let failed = |error| self.local_error(store, error);
+        let length = u32::try_from(range.end - range.start).map_err(|_| failed(errno(nix::libc::EFBIG)))?;
+        let mut data = read_file(self.file, range.start, length).map_err(failed)?;
+        data.resize(length as usize, 0);
+        for (tag, missing) in covering(&range).filter_map(|chunk| self.chunks.missing(chunk)) {
+            let read = store.read(&self.from, Some(&tag), missing.start, missing.end - missing.start).await?;
+            let place = data.get_mut((missing.start - range.start) as usize..(missing.end - range.start) as usize);
+            let place = place.filter(|place| place.len() == read.len()).ok_or_else(|| failed(errno(nix::libc::EIO)))?;
+            place.copy_from_slice(&read);
+        }
+        Ok(data.into())
+    }
+
+    fn local_error(&self, store: &Objects, source: io::Error) -> TransferError {
+        TransferError::Io { op: "stage", backend: store.name().to_owned(), path: self.to.to_string(), source }
+    }
+}
