@@ -315,7 +315,7 @@ async fn begin_writable(
     let serve = move |device: &Device| {
         let write_notifier = Arc::new(WriteNotifier::default());
         let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
-        let fs = WritableFs::new(targets, write_notifier.clone(), runtime, device, is_successor);
+        let fs = WritableFs::new(targets, directory.clone(), write_notifier.clone(), runtime, device, is_successor);
         if is_successor {
             fs.inherit(&bind_mounts::find(&directory)?);
         }

@@ -16,6 +16,7 @@
 //! | [`fs`], `handlers` | FUSE request dispatch and handlers |
 //! | `backing` | passthrough to the files of engines |
 //! | `read_order` | keeps forwarded readahead in order for engines |
+//! | `links` | keeps symbolic links inside the dataset |
 //! | [`gate`] | holds writes during a cutover |
 //! | [`debounce`] | debounced write notifications |
 //! | [`spec`] | validates and opens the configured write targets |
@@ -34,6 +35,7 @@ pub mod directory;
 pub mod fs;
 pub mod gate;
 mod handlers;
+mod links;
 pub mod nodes;
 mod path_locks;
 mod read_order;

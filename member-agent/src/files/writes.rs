@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 
 use self::folder::Folder;
 use self::store::{BUFFERED_MIB, Store};
-use self::target::{Target, failed, problem};
+use self::target::{Target, check_links, failed, problem};
 use self::uploads::Uploads;
 use crate::reconciler::work::Requests;
 use crate::state::ledger::Secrets;
@@ -92,7 +92,11 @@ impl Writes {
             Call::Abort { upload } => self.uploads.abort(&key(upload)),
             Call::MakeDirectory => target.await?.make_directory(path).await?,
             Call::Remove => target.await?.remove(path).await?,
-            Call::Rename { to } => target.await?.rename(path, locate::path(to).map_err(failed)?).await?,
+            Call::Rename { to } => {
+                let (target, to) = (target.await?, locate::path(to).map_err(failed)?);
+                check_links(target.as_ref(), &path, &to).await?;
+                target.rename(path, to).await?;
+            }
         }
         Ok(json!(listing).to_string().into())
     }

@@ -7,14 +7,13 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
-use fluvial_transfer::backend::check_link;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags,
     KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
@@ -26,13 +25,14 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::interrupt::{Pending, Reply, Requests};
 use crate::raw;
-use crate::write::backend::{Changes, OpenMode, Space, WritableBackend, errno};
+use crate::write::backend::{Changes, OpenMode, Space, WritableBackend};
 use crate::write::backing::Registrar;
 use crate::write::bind_mounts::BoundInode;
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Effect;
 pub use crate::write::handlers::WritableFsProbe;
 use crate::write::handlers::{BLOCK_SIZE, Opened, Shared, answer, create_attrs, open_mode, set, text};
+use crate::write::links;
 use crate::write::path_locks::Lock;
 use crate::write::targets::WriteTargets;
 
@@ -49,6 +49,7 @@ pub struct WritableFs {
     shared: Arc<Shared>,
     requests: Arc<Requests>,
     runtime: Handle,
+    mount_point: PathBuf,
 }
 
 /// Replies with the result or the error. If the caller was interrupted, the kernel never sees the result, so `$undo`
@@ -91,6 +92,7 @@ impl WritableFs {
     #[must_use]
     pub fn new(
         targets: WriteTargets,
+        mount_point: PathBuf,
         write_notifier: Arc<WriteNotifier>,
         runtime: Handle,
         device: Option<File>,
@@ -99,7 +101,7 @@ impl WritableFs {
         let registrar = device.map(Registrar::new).inspect(Registrar::release_inherited);
         let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar, is_successor);
         // No request of a writable mount waits for the agent.
-        Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime }
+        Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime, mount_point }
     }
 
     /// Continues to serve the inodes that bind mounts obtained from an earlier mount process.
@@ -293,14 +295,12 @@ impl Filesystem for WritableFs {
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
-        let (name, target, attrs) = (text(link_name), target.as_os_str().to_owned(), create_attrs(req, 0o777, 0));
+        let (name, target, attrs) = (text(link_name), target.to_owned(), create_attrs(req, 0o777, 0));
+        let mount_point = self.mount_point.clone();
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let make = |targets: &WriteTargets, path: &RelativePath| {
-                let target = target.to_str().ok_or_else(|| errno(libc::EILSEQ))?;
-                // Refuse an invalid link now, or it would fail the next scan of the sources.
-                check_link(path, target).map_err(|_| errno(libc::EPERM))?;
-                targets.make_link(path, target, attrs)
+                targets.make_link(path, &links::stored_target(path, &target, &mount_point)?, attrs)
             };
             let made = name.and_then(|name| shared.make((parent, &name), make));
             respond_entry(shared, reply, made);

@@ -24,6 +24,7 @@ use crate::write::backend::{
 use crate::write::backing::{self, Backing, Registrar};
 use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Gate;
+use crate::write::links;
 use crate::write::nodes::{Nodes, bad_path};
 use crate::write::path_locks::{Lock, PathLocks};
 use crate::write::targets::WriteTargets;
@@ -408,7 +409,11 @@ impl Shared {
     ) -> Done<()> {
         let resolve = |nodes: &Nodes| Ok([child(nodes, parent, name)?, child(nodes, to, new_name)?]);
         self.locked(Lock::Exclusive, resolve, |[old_path, new_path]| {
-            self.targets().rename(old_path, new_path, replace)?;
+            let targets = self.targets();
+            if !targets.is_engine() {
+                links::check_move(targets.as_ref(), old_path, new_path)?;
+            }
+            targets.rename(old_path, new_path, replace)?;
             self.nodes().renamed(parent.0, name, to.0, new_name);
             Ok(())
         })

@@ -188,6 +188,7 @@ impl Target for Store {
         let size = match self.stat(from.clone()).await? {
             _ if from == to => return Ok(()),
             Kind::File { size, .. } if size <= MAX_RENAMED_BYTES => size,
+            Kind::Symlink { target } => target.len() as u64,
             _ => {
                 return Err(problem(
                     Reason::CrossDevice,

@@ -8,6 +8,7 @@ use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
+use fluvial_transfer::backend::check_link;
 
 use crate::reconciler::report::WorkError;
 
@@ -31,6 +32,34 @@ pub(super) trait Draft: Send {
     /// Makes the file durable and visible.
     async fn commit(&mut self, size: u64) -> Result<(), Problem>;
     async fn discard(&mut self) -> Result<(), Problem>;
+}
+
+/// How many entries are searched for links before a directory is moved, within the timeout of one call.
+const MAX_SEARCHED: usize = 10_000;
+
+/// Refuses a rename after which a link would lead out of the source, because every later scan would then fail.
+pub(super) async fn check_links(target: &dyn Target, from: &RelativePath, to: &RelativePath) -> Result<(), Problem> {
+    if to.depth() >= from.depth() || to.is_root() {
+        return Ok(());
+    }
+    let (mut waiting, mut searched) = (vec![(from.clone(), to.clone(), target.stat(from.clone()).await?)], 0);
+    while let Some((from, to, kind)) = waiting.pop() {
+        match kind {
+            Kind::Symlink { target } if check_link(&from, &target).is_ok() => {
+                check_link(&to, &target)
+                    .map_err(|why| problem(Reason::Invalid, format!("at {:?}, {why}", to.as_str())))?;
+            }
+            Kind::Directory if searched < MAX_SEARCHED => {
+                let entries = target.list(from.clone()).await?;
+                searched += entries.len();
+                let below =
+                    |entry: Listed| Some((from.join(&entry.name).ok()?, to.join(&entry.name).ok()?, entry.kind));
+                waiting.extend(entries.into_iter().filter_map(below));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn problem(reason: Reason, message: impl Into<String>) -> Problem {

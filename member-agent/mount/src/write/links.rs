@@ -1,0 +1,87 @@
+//! Keeps symbolic links inside the dataset. One that leads out of it would fail every later scan of the sources.
+
+use std::io;
+use std::path::{Component, Path};
+
+use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::backend::check_link;
+use nix::libc;
+
+use crate::write::backend::{Kind, WritableBackend, errno};
+use crate::write::nodes::bad_path;
+
+/// How many entries are searched for links before a directory is moved. The kernel blocks its parents meanwhile.
+const MAX_SEARCHED: usize = 100_000;
+
+/// The target to store for a new link. An absolute path below `mount_point` becomes a relative one.
+///
+/// # Errors
+/// `EPERM` if the link would lead out of the dataset.
+pub(super) fn stored_target(link: &RelativePath, target: &Path, mount_point: &Path) -> io::Result<String> {
+    let target = match target.strip_prefix(mount_point) {
+        Ok(inside) => {
+            let above: Vec<&str> = link.components().take(link.depth() - 1).collect();
+            let is_same = |(own, other): &(&&str, Component<'_>)| other.as_os_str() == **own;
+            let shared = above.iter().zip(inside.components()).take_while(is_same).count();
+            let up = std::iter::repeat_n(Component::ParentDir, above.len() - shared);
+            let relative: std::path::PathBuf = up.chain(inside.components().skip(shared)).collect();
+            if relative.as_os_str().is_empty() { ".".into() } else { relative }
+        }
+        Err(_) => target.to_owned(),
+    };
+    let target = target.into_os_string().into_string().map_err(|_| errno(libc::EILSEQ))?;
+    check_link(link, &target).map_err(|_| errno(libc::EPERM))?;
+    Ok(target)
+}
+
+/// Checks that no link would lead out of the dataset after a rename. Only a move towards the top can cause that.
+///
+/// # Errors
+/// `EPERM` if one would, or the backend's error.
+pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to: &RelativePath) -> io::Result<()> {
+    if to.depth() >= from.depth() {
+        return Ok(());
+    }
+    let (mut waiting, mut searched) = (vec![(from.clone(), to.clone(), backend.stat(from)?.kind)], 0);
+    while let Some((from, to, kind)) = waiting.pop() {
+        if kind == Kind::Link {
+            let target = backend.read_link(&from)?;
+            // A link that leads out already is not the fault of this move.
+            if let (Ok(()), Err(why)) = (check_link(&from, &target), check_link(&to, &target)) {
+                tracing::warn!("a rename is refused: at {:?}, {why}", to.as_str());
+                return Err(errno(libc::EPERM));
+            }
+        } else if kind == Kind::Directory && searched < MAX_SEARCHED {
+            let entries = backend.list(&from)?;
+            searched += entries.len();
+            for entry in entries.into_iter().filter(|entry| entry.kind != Kind::File) {
+                let below = |directory: &RelativePath| directory.join(&entry.name).map_err(|error| bad_path(&error));
+                waiting.push((below(&from)?, below(&to)?, entry.kind));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absolute_targets_inside_the_mount_become_relative() {
+        for (link, target, stored) in [
+            ("latest", "/mnt/set/step-3", Some("step-3")),
+            ("run/latest", "/mnt/set/run/step-3/", Some("step-3")),
+            ("run/a/latest", "/mnt/set/run/b/step-3", Some("../b/step-3")),
+            ("run/here", "/mnt/set/run", Some(".")),
+            ("run/top", "/mnt/set", Some("..")),
+            ("run/latest", "../x", Some("../x")),
+            ("latest", "/mnt/set/../other", None),
+            ("latest", "/mnt/setting", None),
+            ("latest", "../x", None),
+        ] {
+            let found = stored_target(&RelativePath::parse(link).unwrap(), Path::new(target), Path::new("/mnt/set"));
+            assert_eq!(found.ok().as_deref(), stored, "{link} -> {target}");
+        }
+    }
+}
