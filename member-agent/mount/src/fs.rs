@@ -8,6 +8,7 @@
 //! forbids mixing the two on one inode, so further opens use the same mode until the inode is closed.
 
 mod entries;
+mod probe;
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
@@ -17,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use fluvial_base::manifest::{Item, ReadError, RelativePath};
+use fluvial_base::manifest::{Item, ReadError};
 use fluvial_base::owner::Owner;
 use fuser::{
     Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner,
@@ -28,6 +29,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
+pub use self::probe::Probe;
 use crate::directories::{self, Directories, PodVolume};
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::interrupt::{Pending, Requests};
@@ -104,66 +106,6 @@ pub struct DatasetFs {
     fs_group: Option<u32>,
     /// The files whose last open was refused because they are outdated.
     refused: Mutex<HashSet<u64>>,
-}
-
-/// A handle for inspecting the running file system: its open files, and how complete files are read.
-#[derive(Clone)]
-pub struct Probe(Arc<Shared>);
-
-impl Probe {
-    pub(crate) fn usage(&self) -> &Arc<Counter> {
-        &self.0.usage
-    }
-
-    /// How complete files are read, as far as it is known.
-    #[must_use]
-    pub fn mode(&self) -> Mode {
-        self.0.passthrough().mode()
-    }
-
-    /// Releases files that have been closed for a while, and tells the agent about direct opens. Call periodically.
-    pub async fn sweep(&self) {
-        self.0.opens().sweep(Instant::now());
-        let opens = std::mem::take(&mut *self.0.direct_opens.lock().unwrap_or_else(PoisonError::into_inner));
-        for open in &opens {
-            self.0.opens().pin_or_release(open.inode, || self.0.files.keep(open.root, open.path.clone()));
-        }
-        self.0.small.report(&opens).await;
-    }
-
-    /// The open-file table, for a successor.
-    pub(crate) fn table(&self) -> io::Result<File> {
-        self.0.table().file().try_clone()
-    }
-
-    /// Whether the kernel may hold an entry of the root as a directory that follows the dataset.
-    pub(crate) fn has_following_directory(&self, name: &str) -> bool {
-        let known = self.0.directories.as_ref().zip(RelativePath::parse(name).ok());
-        known.is_some_and(|(known, path)| known.contains(directories::number(&path)))
-    }
-
-    /// The parent directory and name of each open file of a volume. The kernel keeps the names of open files when it
-    /// invalidates the other names.
-    pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
-        if self.0.directories.is_none() {
-            return Vec::new();
-        }
-        let handles = self.0.handles.read().unwrap_or_else(PoisonError::into_inner);
-        let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();
-        drop(handles);
-        let named = |ino: u64| {
-            let path = self.0.inode(INodeNo(ino)).ok()?.place.path.clone();
-            let parent = path.parent().filter(|parent| !parent.is_root())?;
-            Some((INodeNo(directories::number(&parent)), path.name()?.to_owned()))
-        };
-        inodes.into_iter().filter_map(named).collect()
-    }
-
-    /// The number of open files.
-    #[must_use]
-    pub fn open_files(&self) -> usize {
-        self.0.handles.read().unwrap_or_else(PoisonError::into_inner).len()
-    }
 }
 
 impl Shared {

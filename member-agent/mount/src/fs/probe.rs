@@ -1,0 +1,74 @@
+//! What the mount process can ask its running file system.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io;
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+
+use fluvial_base::manifest::RelativePath;
+use fuser::INodeNo;
+
+use super::{Mode, Shared};
+use crate::directories;
+use crate::usage::Counter;
+
+/// A handle for inspecting the running file system: its open files, and how complete files are read.
+#[derive(Clone)]
+pub struct Probe(pub(super) Arc<Shared>);
+
+impl Probe {
+    pub(crate) fn usage(&self) -> &Arc<Counter> {
+        &self.0.usage
+    }
+
+    /// How complete files are read, as far as it is known.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        self.0.passthrough().mode()
+    }
+
+    /// Releases files that have been closed for a while, and tells the agent about direct opens. Call periodically.
+    pub async fn sweep(&self) {
+        self.0.opens().sweep(Instant::now());
+        let opens = std::mem::take(&mut *self.0.direct_opens.lock().unwrap_or_else(PoisonError::into_inner));
+        for open in &opens {
+            self.0.opens().pin_or_release(open.inode, || self.0.files.keep(open.root, open.path.clone()));
+        }
+        self.0.small.report(&opens).await;
+    }
+
+    /// The open-file table, for a successor.
+    pub(crate) fn table(&self) -> io::Result<File> {
+        self.0.table().file().try_clone()
+    }
+
+    /// Whether the kernel may hold an entry of the root as a directory that follows the dataset.
+    pub(crate) fn has_following_directory(&self, name: &str) -> bool {
+        let known = self.0.directories.as_ref().zip(RelativePath::parse(name).ok());
+        known.is_some_and(|(known, path)| known.contains(directories::number(&path)))
+    }
+
+    /// The parent directory and name of each open file of a volume. The kernel keeps the names of open files when it
+    /// invalidates the other names.
+    pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
+        if self.0.directories.is_none() {
+            return Vec::new();
+        }
+        let handles = self.0.handles.read().unwrap_or_else(PoisonError::into_inner);
+        let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();
+        drop(handles);
+        let named = |ino: u64| {
+            let path = self.0.inode(INodeNo(ino)).ok()?.place.path.clone();
+            let parent = path.parent().filter(|parent| !parent.is_root())?;
+            Some((INodeNo(directories::number(&parent)), path.name()?.to_owned()))
+        };
+        inodes.into_iter().filter_map(named).collect()
+    }
+
+    /// The number of open files.
+    #[must_use]
+    pub fn open_files(&self) -> usize {
+        self.0.handles.read().unwrap_or_else(PoisonError::into_inner).len()
+    }
+}
