@@ -26,6 +26,7 @@ pub use self::objects::RemoteObjects;
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::fs::MAX_READ_BYTES;
 use crate::readahead::Readahead;
+use crate::tree::Versions;
 use crate::wire::{self, Failure, FromAgent, FromMount, OpenedAs, Received};
 
 /// How long a read waits for a disconnected agent to come back.
@@ -33,6 +34,9 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long an open waits for the agent to locate cached files. After the timeout, the open continues without the
 /// locations.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an open waits to learn of the version that the cache has switched to, and how often it looks.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
+const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Granularity for tracking cached ranges.
 const PART_BYTES: u64 = 1 << 20;
 /// Suffixes of model files, which are usually read whole and so are prefetched on open.
@@ -67,6 +71,7 @@ impl Link {
 /// The client for requests to the agent.
 pub struct Client {
     runtime: Handle,
+    versions: Arc<Versions>,
     link: watch::Sender<Option<Link>>,
     /// Set once the process has stopped connecting to the agent.
     abandoned: AtomicBool,
@@ -84,9 +89,10 @@ pub struct Client {
 impl Client {
     /// Creates a disconnected client. Background messages are sent on `runtime`.
     #[must_use]
-    pub fn new(runtime: Handle) -> Self {
+    pub fn new(runtime: Handle, versions: Arc<Versions>) -> Self {
         Self {
             runtime,
+            versions,
             link: watch::Sender::new(None),
             abandoned: AtomicBool::new(false),
             locates: AtomicBool::new(false),
@@ -220,7 +226,24 @@ impl Client {
         }
     }
 
-    async fn open(&self, root: Root, path: &RelativePath) -> io::Result<AgentFileHandle> {
+    /// Opens a file of a version. If the cache has gone on to a version with the same file, it is opened there.
+    async fn open(&self, mut root: Root, path: &RelativePath) -> io::Result<AgentFileHandle> {
+        loop {
+            let error = match self.open_in(root, path).await {
+                Err(error) if error.raw_os_error() == Some(nix::libc::ESTALE) => error,
+                opened => return opened,
+            };
+            let switched = async {
+                while self.versions.current().is_some_and(|(_, tree)| tree.root == root) {
+                    tokio::time::sleep(SWITCH_POLL_INTERVAL).await;
+                }
+            };
+            let has_switched = tokio::time::timeout(SWITCH_TIMEOUT, switched).await.is_ok();
+            root = self.versions.root_with_same_file(root, path).filter(|_| has_switched).ok_or(error)?;
+        }
+    }
+
+    async fn open_in(&self, root: Root, path: &RelativePath) -> io::Result<AgentFileHandle> {
         loop {
             let link = self.link().await?;
             let path = path.clone();

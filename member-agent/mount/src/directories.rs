@@ -1,6 +1,6 @@
-//! The directories of a pod's volume, which keep their inode numbers from one version to the next.
+//! The directories of a read-only mount, which keep their inode numbers from one version to the next.
 //!
-//! A `subPath` or a working directory holds a directory's inode for as long as the pod runs, so that inode must show
+//! A working directory, a walk or a pod's `subPath` holds a directory's inode for a long time, so that inode must show
 //! the current version. The inode number is therefore a hash of the directory's path. A table maps the numbers that the
 //! kernel knows back to paths, at about 150 bytes per directory. A process that takes over a mount rebuilds the table
 //! from the tree.
@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::tree::Tree;
 
-/// The settings of a mount that is a volume of pods. The directories of such a mount always show the current version,
-/// and the mount stays up without an agent.
+/// The settings of a mount that is a volume of pods. Such a mount stays up without an agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodVolume {
     /// The pods' `fsGroup`, which owns and may read every entry.
@@ -26,8 +25,13 @@ pub struct PodVolume {
 /// version.
 const MARK: u64 = 1 << 63;
 
+/// The lookup count of a directory that an earlier process may have given to the kernel. It never reaches zero.
+const INHERITED: u64 = 1 << 62;
+
 struct Directory {
     path: RelativePath,
+    /// The kernel's lookup count.
+    lookups: u64,
     /// The version in which the directory was last looked up, and its pre-order index in that version.
     found: Option<(u32, u64)>,
     /// The version whose listing the kernel may have cached.
@@ -56,14 +60,24 @@ impl Directories {
         Self { known: RwLock::default(), rebuilt: Once::new() }
     }
 
-    /// Records a directory before its inode number is sent to the kernel, and returns that number.
-    pub(crate) fn enter(&self, path: RelativePath) -> u64 {
-        let ino = number(&path);
-        if !self.contains(ino) {
-            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-            known.entry(ino).or_insert(Directory { path, found: None, listed: None });
+    /// Counts a lookup of a directory, before its inode number is sent to the kernel.
+    pub(crate) fn enter(&self, ino: u64, path: RelativePath) {
+        self.count(ino, path, 1);
+    }
+
+    fn count(&self, ino: u64, path: RelativePath, lookups: u64) {
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        known.entry(ino).or_insert(Directory { path, lookups: 0, found: None, listed: None }).lookups += lookups;
+    }
+
+    /// Takes back lookups, and drops a directory that the kernel no longer knows.
+    pub(crate) fn forget(&self, ino: u64, lookups: u64) {
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(directory) = known.get_mut(&ino) else { return };
+        directory.lookups = directory.lookups.saturating_sub(lookups);
+        if directory.lookups == 0 {
+            known.remove(&ino);
         }
-        ino
     }
 
     pub(crate) fn contains(&self, ino: u64) -> bool {
@@ -103,7 +117,7 @@ impl Directories {
         while let Some((parent, block)) = waiting.pop() {
             tree.entries(&block, 0, 1, &mut |_, entry| {
                 if let (Item::Directory { block, .. }, Ok(path)) = (&entry.item, parent.join(&entry.name)) {
-                    self.enter(path.clone());
+                    self.count(number(&path), path.clone(), INHERITED);
                     waiting.push((path, *block));
                 }
                 ControlFlow::Continue(())

@@ -1,8 +1,9 @@
 //! The read-only FUSE file system, backed by the manifest tree and a content provider.
 //!
 //! An inode number is `version << 40 | rank`, where the rank is the entry's pre-order index; 1 is the current version's
-//! root. No inode table is needed, and the numbers stay valid after a takeover. An open directory of an older version
-//! keeps showing that version, except in a volume of pods, whose [`directories`] have other numbers.
+//! root. No table of files is needed, and the numbers stay valid after a takeover. [`directories`] have other numbers,
+//! and always show the current version. A file that a new version leaves unchanged keeps its number while the kernel
+//! remembers it, and is read from the current version.
 //!
 //! The kernel reads complete files directly from the cache file (passthrough), and others through this process. It
 //! forbids mixing the two on one inode, so further opens use the same mode until the inode is closed.
@@ -22,8 +23,8 @@ use fluvial_base::manifest::{Item, ReadError};
 use fluvial_base::owner::Owner;
 use fuser::{
     Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner,
-    OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyOpen,
-    ReplyStatfs, ReplyXattr, Request,
+    OpenAccMode, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
+    ReplyIoctl, ReplyOpen, ReplyStatfs, ReplyXattr, Request,
 };
 use nix::sys::resource::{Resource, getrlimit};
 use tokio::runtime::Handle;
@@ -92,8 +93,9 @@ struct Shared {
     /// Handles inherited from the previous process, by the id of their open request.
     inherited: Mutex<HashMap<u64, u64>>,
     usage: Arc<Counter>,
-    /// The directories that always show the current version. Only a volume of pods has them.
-    directories: Option<Directories>,
+    directories: Directories,
+    /// The inodes whose cached pages may be wrong, because a read has failed after others had succeeded.
+    distrusted: Mutex<HashSet<u64>>,
 }
 
 /// The file system.
@@ -121,19 +123,23 @@ impl Shared {
             Some(version) => (version, self.versions.get(version).ok_or(Errno::ESTALE)?),
             None => self.versions.current().ok_or(Errno::EIO)?,
         };
-        let preorder = match &self.directories {
-            _ if ino.0 == ROOT => 0,
-            Some(known) if follows(ino) => {
-                known.find(ino.0, version, &tree).map_err(|error| unreadable(&error))?.ok_or(Errno::ENOENT)?
-            }
-            None if follows(ino) => return Err(Errno::ESTALE),
-            _ => preorder_of(ino.0),
+        let preorder = if ino.0 == ROOT {
+            0
+        } else if follows(ino) {
+            self.directories.find(ino.0, version, &tree).map_err(|error| unreadable(&error))?.ok_or(Errno::ENOENT)?
+        } else {
+            preorder_of(ino.0)
         };
         match tree.entry_at(preorder) {
             Ok(Some(place)) => Ok(Inode { version, preorder, tree, place }),
-            Ok(None) => Err(Errno::ESTALE),
-            Err(error) => Err(unreadable(&error)),
+            Err(error) if self.versions.is_current(version) => Err(unreadable(&error)),
+            // The manifest of a version that is long past may have been deleted.
+            Ok(None) | Err(_) => Err(Errno::ESTALE),
         }
+    }
+
+    fn distrusted(&self) -> MutexGuard<'_, HashSet<u64>> {
+        self.distrusted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn passthrough(&self) -> MutexGuard<'_, Passthrough> {
@@ -212,6 +218,7 @@ impl Shared {
             Some(backing) => raw::with_registered(reply, backing.number, |reply, name| {
                 reply.opened_passthrough(FileHandle(handle), FopenFlags::empty(), name);
             }),
+            None if self.distrusted().remove(&inode) => reply.opened(FileHandle(handle), FopenFlags::empty()),
             None => reply.opened(FileHandle(handle), FopenFlags::FOPEN_KEEP_CACHE),
         }
     }
@@ -266,7 +273,8 @@ impl DatasetFs {
             device: kernel.device,
             table: kernel.table,
             usage: Arc::default(),
-            directories: volume.map(|_| Directories::new()),
+            directories: Directories::new(),
+            distrusted: Mutex::default(),
             inherited: Mutex::new(kernel.found.files.iter().map(|(handle, open)| (open.request, *handle)).collect()),
         };
         let owner = Owner { uid: nix::unistd::getuid().as_raw(), gid: nix::unistd::getgid().as_raw() };
@@ -304,23 +312,20 @@ impl DatasetFs {
         Probe(self.shared.clone())
     }
 
-    /// Whether to answer an open with `ESTALE`, which makes the kernel look the name up again. This is needed because a
-    /// name that was in use during a version switch still leads to the old file. If the kernel retries with the same
-    /// inode, a bind mount holds that inode, and the open is allowed.
-    fn is_outdated(&self, ino: INodeNo, inode: &Inode) -> bool {
-        if self.shared.directories.is_none() {
-            return false;
-        }
-        let Some((version, current)) = self.shared.versions.current() else { return false };
-        let is_same = || matches!(current.find(&inode.place.path), Ok(Some((_, item))) if item == inode.place.item);
-        if version == inode.version || is_same() {
-            return false;
+    /// The file to open for an inode, which is that of the current version if it is unchanged there.
+    ///
+    /// For a file that has changed, the first open fails with `ESTALE`, which makes the kernel look the name up again. If
+    /// the kernel retries with the same inode, a bind mount or a descriptor holds that inode, and the open is allowed.
+    fn to_open(&self, ino: INodeNo) -> Result<(Inode, u64), Errno> {
+        let (inode, size) = self.file(ino)?;
+        if let Some(current) = self.shared.versions.unchanged(&inode) {
+            return Ok((current, size));
         }
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         if refused.len() >= MAX_REFUSED {
             refused.clear();
         }
-        refused.insert(ino.0)
+        if refused.insert(ino.0) { Err(Errno::ESTALE) } else { Ok((inode, size)) }
     }
 
     /// Resolves the inode of a regular file, and returns it with the file's size.
@@ -334,10 +339,9 @@ impl DatasetFs {
 
     /// Opens a small file of the current version directly from the cache, without asking the agent. Returns the unused
     /// reply if that is not possible.
-    fn open_directly(&self, request: u64, inode: &Inode, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
-        let (shared, ino) = (&self.shared, number(inode.version, inode.preorder));
-        let is_current = shared.versions.current().is_some_and(|(version, _)| version == inode.version);
-        let file = if is_current { shared.small.open(inode) } else { None };
+    fn open_directly(&self, request: u64, ino: u64, inode: &Inode, size: u64, reply: ReplyOpen) -> Option<ReplyOpen> {
+        let shared = &self.shared;
+        let file = if shared.versions.is_current(inode.version) { shared.small.open(inode) } else { None };
         shared.small.look_ahead(inode, &self.runtime);
         let Some(file) = file else { return Some(reply) };
         shared.opened(request, ino, size, Opened { contents: Contents::Complete(Arc::new(file)), lease: None }, reply);
@@ -365,7 +369,9 @@ impl DatasetFs {
                         read_complete(&file, offset, length, reply, &shared.usage);
                     }
                 }
-                Ok(Contents::Partial(contents)) => read_partial(contents, offset, length, reply, &shared.usage).await,
+                Ok(Contents::Partial(contents)) => {
+                    read_partial(contents, offset, length, reply, &shared, open.inode).await
+                }
                 Err(error) => reply.fail(errno(&error)),
             }
         });
@@ -409,10 +415,20 @@ fn read_complete(file: &File, offset: u64, length: u32, reply: ReplyData, usage:
     }
 }
 
-async fn read_partial(contents: Arc<dyn ReadAt>, offset: u64, length: u32, reply: Pending<ReplyData>, usage: &Counter) {
+async fn read_partial(
+    contents: Arc<dyn ReadAt>,
+    offset: u64,
+    length: u32,
+    reply: Pending<ReplyData>,
+    shared: &Shared,
+    inode: u64,
+) {
     let read = contents.read_at(offset, length).await;
+    if read.is_err() {
+        shared.distrusted().insert(inode);
+    }
     let Some(reply) = reply.take() else { return };
-    match read.inspect(|data| usage.add(0, data.len() as u64)) {
+    match read.inspect(|data| shared.usage.add(0, data.len() as u64)) {
         Ok(data) => reply.data(&data),
         Err(error) => {
             tracing::warn!(%error, offset, length, "read failed");
@@ -451,6 +467,12 @@ impl Filesystem for DatasetFs {
         }
     }
 
+    fn forget(&self, _req: &Request, ino: INodeNo, nlookup: u64) {
+        if directories::follows(ino.0) {
+            self.shared.directories.forget(ino.0, nlookup);
+        }
+    }
+
     fn getattr(&self, _req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
         match self.shared.inode(ino) {
             Ok(inode) => reply.attr(&TTL, &self.attributes(ino.0, &inode.tree, &inode.place.item)),
@@ -466,17 +488,20 @@ impl Filesystem for DatasetFs {
         }
     }
 
-    fn open(&self, req: &Request, ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+        // Root can remount the file system as writable, and a write with passthrough would change the cache.
+        if flags.acc_mode() != OpenAccMode::O_RDONLY {
+            return reply.error(Errno::EROFS);
+        }
         let request = req.unique().0;
         self.shared.release_resent_open(request);
-        let (inode, size) = match self.file(ino) {
-            Ok((inode, _)) if self.is_outdated(ino, &inode) => return reply.error(Errno::ESTALE),
+        let (inode, size) = match self.to_open(ino) {
             Ok(found) => found,
             Err(error) => return reply.error(error),
         };
         let Some(reply) = self.shared.opened_again(request, ino.0, size, reply) else { return };
         let is_small = size <= SMALL_BYTES;
-        let unanswered = if is_small { self.open_directly(request, &inode, size, reply) } else { Some(reply) };
+        let unanswered = if is_small { self.open_directly(request, ino.0, &inode, size, reply) } else { Some(reply) };
         let Some(reply) = unanswered else { return };
         let (shared, reply) = (self.shared.clone(), self.requests.track(req, &[], reply));
         self.runtime.spawn(async move {
@@ -519,8 +544,8 @@ impl Filesystem for DatasetFs {
             Contents::Complete(file) => read_complete(file, offset, length, reply, &self.shared.usage),
             Contents::Partial(contents) => {
                 let (contents, reply) = (contents.clone(), self.requests.track(req, &[], reply));
-                let usage = self.shared.usage.clone();
-                self.runtime.spawn(async move { read_partial(contents, offset, length, reply, &usage).await });
+                let shared = self.shared.clone();
+                self.runtime.spawn(async move { read_partial(contents, offset, length, reply, &shared, ino.0).await });
             }
         }
     }
@@ -550,14 +575,14 @@ impl Filesystem for DatasetFs {
             Err(error) => return reply.error(error),
         };
         // The root's listing is invalidated by a version switch.
-        let following = if directories::follows(ino.0) { self.shared.directories.as_ref() } else { None };
+        let is_cache_valid = !directories::follows(ino.0) || self.shared.directories.open(ino.0, inode.version);
         let mut flags = FopenFlags::FOPEN_CACHE_DIR;
-        flags.set(FopenFlags::FOPEN_KEEP_CACHE, following.is_none_or(|known| known.open(ino.0, inode.version)));
+        flags.set(FopenFlags::FOPEN_KEEP_CACHE, is_cache_valid);
         reply.opened(FileHandle(0), flags);
     }
 
     fn readdir(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let listed = self.list(ino, offset, |child, after, name, attributes| {
+        let listed = self.list(ino, offset, false, |child, after, name, attributes| {
             reply.add(INodeNo(child), after, attributes.kind, name)
         });
         match listed {
@@ -568,7 +593,7 @@ impl Filesystem for DatasetFs {
 
     fn readdirplus(&self, _req: &Request, ino: INodeNo, _fh: FileHandle, offset: u64, mut reply: ReplyDirectoryPlus) {
         let current = self.shared.versions.current().map(|(version, _)| version);
-        let listed = self.list(ino, offset, |child, after, name, attributes| {
+        let listed = self.list(ino, offset, true, |child, after, name, attributes| {
             // The names in a directory that follows the dataset must lead to the current version.
             let is_outdated = follows(ino) && Some(version_of(after)) != current;
             let ttl = if is_outdated { Duration::ZERO } else { TTL };

@@ -1,10 +1,11 @@
-//! Makes the kernel forget the names of the previous version, after a mount has switched.
+//! Makes the kernel forget what a new version has changed.
 
 use std::ffi::OsStr;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use fluvial_base::manifest::{Item, RelativePath};
+use fluvial_base::manifest::{Change, Difference, Entry, Item, RelativePath};
 use fuser::{INodeNo, Notifier};
 
 use crate::fs::Probe;
@@ -12,32 +13,74 @@ use crate::tree::Tree;
 
 const ROOT: INodeNo = INodeNo(1);
 
-/// Drops the names in the root of `previous`, and with them all names below that are not in use. `directory` is the
-/// mount point.
-pub(crate) fn forget_version(notifier: &Notifier, previous: &Tree, probe: &Probe, directory: &Path) {
-    let forget = |parent: INodeNo, name: &str| {
-        if let Err(error) = notifier.inval_entry(parent, OsStr::new(name)) {
+/// A mount's switch from one version to the next.
+pub(crate) struct Switch {
+    pub notifier: Notifier,
+    pub probe: Probe,
+    pub mount_point: PathBuf,
+    pub previous: Arc<Tree>,
+    pub current: Arc<Tree>,
+    /// Whether the kernel may hold names from a mount process before this one.
+    pub has_inherited_names: bool,
+}
+
+impl Switch {
+    /// Drops the names that have changed, and leaves all others to their readers. Blocking.
+    pub(crate) fn invalidate(&self) {
+        self.forget_attributes(ROOT);
+        let changes_all = self.has_inherited_names || self.previous.owner != self.current.owner;
+        if changes_all
+            || self.previous.differences(&self.current, |difference| self.forget_change(&difference)).is_err()
+        {
+            self.forget_all();
+        }
+    }
+
+    fn forget_change(&self, Difference { path, change }: &Difference) {
+        match change {
+            // The kernel does not remember missing names, and reads a listing again for each version.
+            Change::Added(_) => {}
+            Change::Changed { before: Entry::Directory { .. }, after: Entry::Directory { .. }, .. } => {
+                self.probe.known_directory(path).into_iter().for_each(|ino| self.forget_attributes(ino));
+            }
+            Change::Changed { .. } | Change::Removed(_) => {
+                let parent = self.probe.known_directory(&path.parent().unwrap_or_else(RelativePath::root));
+                parent.zip(path.name()).into_iter().for_each(|(parent, name)| self.forget_name(parent, name));
+            }
+        }
+    }
+
+    fn forget_attributes(&self, ino: INodeNo) {
+        if let Err(error) = self.notifier.inval_inode(ino, 0, 0) {
+            tracing::debug!(%error, "the kernel had not cached a directory of the previous version");
+        }
+    }
+
+    fn forget_name(&self, parent: INodeNo, name: &str) {
+        if let Err(error) = self.notifier.inval_entry(parent, OsStr::new(name)) {
             tracing::debug!(%error, "the kernel had not cached an entry of the previous version");
         }
-    };
-    if let Err(error) = notifier.inval_inode(ROOT, 0, 0) {
-        tracing::debug!(%error, "the kernel had not cached the root of the previous version");
     }
-    let Ok(Some((_, Item::Directory { block, .. }))) = previous.find(&RelativePath::root()) else { return };
-    let listed = previous.entries(&block, 0, 1, &mut |_, entry| {
-        forget(ROOT, &entry.name);
-        if probe.has_following_directory(&entry.name) {
-            // Look the directory up so that the kernel restores its name. Until then, `getcwd` fails for processes
-            // inside it.
-            let _ = std::fs::symlink_metadata(directory.join(&entry.name));
+
+    /// Drops the names in the root, and with them all names below that are not in use.
+    fn forget_all(&self) {
+        let Self { previous, probe, mount_point, .. } = self;
+        let Ok(Some((_, Item::Directory { block, .. }))) = previous.find(&RelativePath::root()) else { return };
+        let listed = previous.entries(&block, 0, 1, &mut |_, entry| {
+            self.forget_name(ROOT, &entry.name);
+            if RelativePath::parse(&entry.name).is_ok_and(|path| probe.known_directory(&path).is_some()) {
+                // Look the directory up so that the kernel restores its name. Until then, `getcwd` fails for processes
+                // inside it.
+                let _ = std::fs::symlink_metadata(mount_point.join(&entry.name));
+            }
+            ControlFlow::Continue(())
+        });
+        if let Err(error) = listed {
+            let error = &error as &dyn std::error::Error;
+            tracing::warn!(error, "cannot invalidate the previous version's directory entries");
         }
-        ControlFlow::Continue(())
-    });
-    if let Err(error) = listed {
-        let error = &error as &dyn std::error::Error;
-        tracing::warn!(error, "cannot invalidate the previous version's directory entries");
-    }
-    for (parent, name) in probe.open_names() {
-        forget(parent, &name);
+        for (parent, name) in probe.open_names() {
+            self.forget_name(parent, &name);
+        }
     }
 }

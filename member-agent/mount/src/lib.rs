@@ -8,12 +8,12 @@
 //! |---|---|---|
 //! | [`tree`] | mount | the tree of a version, by rank, through a bounded cache of blocks |
 //! | [`fs`] | mount | kernel requests: lookups, listings, opens, reads; passthrough |
-//! | `directories` | mount | the directories of pods' volumes, which follow the dataset |
+//! | `directories` | mount | the directories, which follow the dataset |
 //! | [`files`] | mount | the interface to file contents |
 //! | `opens` | mount | which inodes are open and how, and files that may be opened again |
 //! | `passthrough` | mount | whether the kernel reads complete files directly |
 //! | `interrupt` | mount | ends the requests of callers that were killed or interrupted |
-//! | `invalidation` | mount | makes the kernel forget the previous version |
+//! | `invalidation` | mount | makes the kernel forget what a new version has changed |
 //! | `readahead` | mount | what to fetch ahead of a sequential reader |
 //! | `small_files`, `locations` | mount | opens small cached files without the agent |
 //! | `siblings` | mount | which small files will be opened next |

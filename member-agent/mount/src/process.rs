@@ -24,7 +24,9 @@ use crate::client::{Client, RemoteFiles, RemoteObjects};
 use crate::device::{self, Access, Device};
 use crate::directories::PodVolume;
 use crate::fs::{DatasetFs, Kernel, Mode, Probe};
+use crate::invalidation::Switch;
 use crate::lock_file::MountLock;
+use crate::placeholder;
 use crate::table::{Found, Table};
 use crate::tree::{Nodes, Tree, Versions};
 use crate::usage::{Counter, Spool};
@@ -34,7 +36,6 @@ use crate::write::debounce::WriteNotifier;
 use crate::write::fs::{WritableFs, WritableFsProbe};
 use crate::write::spec::{self, Opener, StagingSpec, WriteTargetSpec};
 use crate::write::targets::WriteTargets;
-use crate::{invalidation, placeholder};
 
 /// How long a mount stays up when it has neither an agent nor open files.
 pub const ORPHAN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -107,6 +108,8 @@ struct Process {
     /// Whether the mount is a volume of pods. The kubelet does not request a volume again while pods use it, so the
     /// mount must survive any outage of the agent.
     is_volume: bool,
+    /// Whether the process has taken the mount over, and has not switched versions since.
+    has_inherited_names: bool,
     nodes: Nodes,
     versions: Arc<Versions>,
     numbered: Vec<NumberedVersion>,
@@ -199,7 +202,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         for version in &numbered {
             versions.add(version.number, Arc::new(Tree::new(version.shown, nodes.clone())));
         }
-        let client = Arc::new(Client::new(tokio::runtime::Handle::current()));
+        let client = Arc::new(Client::new(tokio::runtime::Handle::current(), versions.clone()));
         client.set_features(locates, opens_objects);
         let access = match targets {
             None => Access::Read,
@@ -207,6 +210,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             Some(_) => Access::Write,
         };
         let at = MountParams { directory: directory.clone(), source, access, has_placeholder };
+        let has_inherited_names = file.is_some();
         let inherited = file.map(|file| InheritedDevice { file, init });
         let started = if let Some((staging, count)) = targets {
             let (targets, opener) = match open_write_targets(&connection, count, &staging, &client).await {
@@ -242,6 +246,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
             spool,
             has_placeholder,
             is_volume: volume.is_some(),
+            has_inherited_names,
             nodes,
             versions,
             numbered,
@@ -560,18 +565,20 @@ impl Process {
         None
     }
 
-    /// Makes a version current, and invalidates the kernel's cached root entries.
+    /// Makes a version current, and invalidates what it changes in the kernel.
     fn show(&mut self, version: NumberedVersion) {
         if self.numbered.iter().any(|known| known.number == version.number) {
             return;
         }
-        let before = self.versions.current();
+        let (before, current) = (self.versions.current(), Arc::new(Tree::new(version.shown, self.nodes.clone())));
         self.numbered.push(version);
-        self.versions.add(version.number, Arc::new(Tree::new(version.shown, self.nodes.clone())));
-        let (Some((_, tree)), Served::Versions(probe)) = (before, self.served.clone()) else { return };
-        let (notifier, directory) = (self.notifier.clone(), self.directory.clone());
+        self.versions.add(version.number, current.clone());
+        let (Some((_, previous)), Served::Versions(probe)) = (before, self.served.clone()) else { return };
+        let (notifier, mount_point) = (self.notifier.clone(), self.directory.clone());
+        let has_inherited_names = std::mem::take(&mut self.has_inherited_names);
+        let switch = Switch { notifier, probe, mount_point, previous, current, has_inherited_names };
         // Invalidation can block on FUSE requests to this process, so use another thread.
-        fluvial_runtime::spawn_blocking(move || invalidation::forget_version(&notifier, &tree, &probe, &directory));
+        fluvial_runtime::spawn_blocking(move || switch.invalidate());
     }
 
     async fn flush_usage(&self) {

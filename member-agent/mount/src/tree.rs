@@ -6,7 +6,9 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use fluvial_base::manifest::preorder::{self, IndexedEntry};
-use fluvial_base::manifest::{BlockHash, BlockRef, Item, Node, PageEntry, ReadError, RelativePath, Root, decode};
+use fluvial_base::manifest::{
+    BlockHash, BlockRef, Difference, File, Item, Node, PageEntry, ReadError, RelativePath, Root, decode, diff,
+};
 use fluvial_base::owner::Owner;
 use fluvial_transfer::BlockStore;
 use quick_cache::Weighter;
@@ -86,9 +88,41 @@ impl Versions {
         self.0.read().unwrap_or_else(PoisonError::into_inner).last().cloned()
     }
 
+    pub(crate) fn is_current(&self, number: u32) -> bool {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).last().is_some_and(|(current, _)| *current == number)
+    }
+
+    /// The same entry in the current version, unless it has changed or is gone.
+    pub(crate) fn unchanged(&self, inode: &Inode) -> Option<Inode> {
+        let (version, tree) = self.current()?;
+        if version == inode.version {
+            return Some(inode.clone());
+        }
+        let (preorder, _) = tree.find(&inode.place.path).ok()?.filter(|(_, item)| is_same(item, &inode.place.item))?;
+        Some(Inode { version, preorder, place: tree.entry_at(preorder).ok()??, tree })
+    }
+
+    /// The root of the current version, if that has the same file at `path` as the version `root`.
+    pub(crate) fn root_with_same_file(&self, root: Root, path: &RelativePath) -> Option<Root> {
+        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let (earlier, current) = (all.iter().rfind(|(_, tree)| tree.root == root)?.1.clone(), all.last()?.1.clone());
+        drop(all);
+        is_same(&earlier.find(path).ok()??.1, &current.find(path).ok()??.1).then_some(current.root)
+    }
+
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Tree>> {
         let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
         all.binary_search_by_key(&number, |(known, _)| *known).ok().map(|at| all[at].1.clone())
+    }
+}
+
+/// Whether two versions have the same entry. A file does not change by getting its digest.
+fn is_same(one: &Item, other: &Item) -> bool {
+    match (one, other) {
+        (Item::File(one), Item::File(other)) if one.digest.is_none() || other.digest.is_none() => {
+            File { digest: other.digest, ..*one } == *other
+        }
+        _ => one == other,
     }
 }
 
@@ -184,6 +218,15 @@ impl Tree {
         V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
     {
         preorder::entries(directory, preorder, from, &|hash| self.nodes.get(hash), visit)
+    }
+
+    /// Visits what differs in a later version. A file does not change by getting its digest.
+    pub(crate) fn differences(&self, later: &Self, mut visit: impl FnMut(Difference)) -> Result<(), ReadError> {
+        let mut visit = |difference: Difference| {
+            difference.ignoring_unknown_digests().into_iter().for_each(&mut visit);
+            ControlFlow::Continue(())
+        };
+        diff(self.root, later.root, &self.nodes.blocks.getter(), &mut visit).map(drop)
     }
 
     /// The totals of the whole tree, such as its number of files and bytes.

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::preorder::weight;
-use fluvial_base::manifest::{BlockRef, Item};
+use fluvial_base::manifest::{BlockRef, Item, RelativePath};
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
 use super::{BLOCK_SIZE, DatasetFs, ROOT, follows, number, preorder_of, unreadable, version_of};
@@ -13,6 +13,20 @@ use crate::directories;
 use crate::tree::{Inode, Tree};
 
 const LINK_MODE: u16 = 0o777;
+
+/// The inode number of an entry in the directory `parent`, whose own number is `ino`. For a directory that follows the
+/// dataset, its path is returned too.
+fn child_number(ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &Item) -> (u64, Option<RelativePath>) {
+    match item {
+        Item::Directory { .. }
+            if follows(ino)
+                && let Ok(path) = parent.place.path.join(name) =>
+        {
+            (directories::number(&path), Some(path))
+        }
+        _ => (number(parent.version, preorder), None),
+    }
+}
 
 impl DatasetFs {
     /// Resolves a directory. One that follows the dataset is resolved in the version `begun_in`, in which a listing
@@ -23,17 +37,6 @@ impl DatasetFs {
             Item::Directory { block, .. } => Ok((inode, block)),
             Item::File(_) | Item::Symlink { .. } => Err(Errno::ENOTDIR),
         }
-    }
-
-    /// The inode number of an entry in the directory `parent`, whose own number is `ino`.
-    fn child_number(&self, ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &Item) -> u64 {
-        if let (Some(directories), Item::Directory { .. }) = (&self.shared.directories, item)
-            && follows(ino)
-            && let Ok(path) = parent.place.path.join(name)
-        {
-            return directories.enter(path);
-        }
-        number(parent.version, preorder)
     }
 
     pub(super) fn attributes(&self, ino: u64, tree: &Tree, item: &Item) -> FileAttr {
@@ -78,7 +81,9 @@ impl DatasetFs {
         let name = name.to_str().ok_or(Errno::ENOENT)?;
         match inode.tree.child(&block, inode.preorder, name) {
             Ok(Some((preorder, item))) => {
-                Ok(self.attributes(self.child_number(parent, &inode, preorder, name, &item), &inode.tree, &item))
+                let (child, directory) = child_number(parent, &inode, preorder, name, &item);
+                directory.into_iter().for_each(|path| self.shared.directories.enter(child, path));
+                Ok(self.attributes(child, &inode.tree, &item))
             }
             Ok(None) => Err(Errno::ENOENT),
             Err(error) => Err(unreadable(&error)),
@@ -87,11 +92,13 @@ impl DatasetFs {
 
     /// Passes directory entries from `offset` to `add` until it returns true (full). The offset after an entry is 1
     /// plus the next entry's pre-order index, relative to the directory's. Like an inode number it includes the
-    /// version, so that a listing continues in the version that it began in.
+    /// version, so that a listing continues in the version that it began in. With `looks_up`, the kernel remembers each entry
+    /// as after a lookup.
     pub(super) fn list(
         &self,
         ino: INodeNo,
         offset: u64,
+        looks_up: bool,
         mut add: impl FnMut(u64, u64, &OsStr, &FileAttr) -> bool,
     ) -> Result<(), Errno> {
         let (version, offset) = (version_of(offset), preorder_of(offset));
@@ -113,9 +120,15 @@ impl DatasetFs {
         let from = inode.preorder + offset.max(2) - 1;
         let listed = inode.tree.entries(&block, inode.preorder, from, &mut |preorder, entry| {
             let after = number(inode.version, preorder + weight(&entry.item) - inode.preorder + 1);
-            let child = self.child_number(ino, &inode, preorder, &entry.name, &entry.item);
+            let (child, directory) = child_number(ino, &inode, preorder, &entry.name, &entry.item);
             let full = add(child, after, OsStr::new(&entry.name), &self.attributes(child, &inode.tree, &entry.item));
-            if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if full {
+                return ControlFlow::Break(());
+            }
+            if looks_up && let Some(path) = directory {
+                self.shared.directories.enter(child, path);
+            }
+            ControlFlow::Continue(())
         });
         listed.map_err(|error| unreadable(&error))
     }

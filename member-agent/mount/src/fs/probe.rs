@@ -43,18 +43,18 @@ impl Probe {
         self.0.table().file().try_clone()
     }
 
-    /// Whether the kernel may hold an entry of the root as a directory that follows the dataset.
-    pub(crate) fn has_following_directory(&self, name: &str) -> bool {
-        let known = self.0.directories.as_ref().zip(RelativePath::parse(name).ok());
-        known.is_some_and(|(known, path)| known.contains(directories::number(&path)))
+    /// The inode number of a directory, if the kernel holds it as one that follows the dataset.
+    pub(crate) fn known_directory(&self, path: &RelativePath) -> Option<INodeNo> {
+        if path.is_root() {
+            return Some(INodeNo::ROOT);
+        }
+        let number = directories::number(path);
+        self.0.directories.contains(number).then_some(INodeNo(number))
     }
 
-    /// The parent directory and name of each open file of a volume. The kernel keeps the names of open files when it
-    /// invalidates the other names.
+    /// The parent directory and name of each open file. The kernel keeps the names of open files when it invalidates
+    /// the other names.
     pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
-        if self.0.directories.is_none() {
-            return Vec::new();
-        }
         let handles = self.0.handles.read().unwrap_or_else(PoisonError::into_inner);
         let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();
         drop(handles);
