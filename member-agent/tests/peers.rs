@@ -80,6 +80,7 @@ impl Machine {
             blocks: self.bed.blocks.clone(),
             peers,
             in_flight: InFlight::default(),
+            check_interval: fluvial_engine::CHECK_INTERVAL,
         };
         Arc::new(NodeCache::open(config).unwrap())
     }

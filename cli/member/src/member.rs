@@ -70,6 +70,9 @@ pub enum Command {
         /// Leave caching to the other nodes of the cluster.
         #[arg(long, conflicts_with = "tiers")]
         no_cache: bool,
+        /// How often each cached file is read again in the background, to find damage.
+        #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "7d")]
+        check_cache_every: Duration,
         /// Disk space for the pending uploads of each writable mount, such as 50Gi.
         #[arg(long, value_name = "BYTES", value_parser = amount, default_value = "10Gi")]
         staging: u64,
@@ -205,6 +208,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             hubs,
             tiers,
             no_cache: without_cache,
+            check_cache_every,
             staging,
             memory,
             node_name,
@@ -233,6 +237,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
                 hubs,
                 memory,
                 without_cache,
+                cache_check_interval: Some(check_cache_every),
                 public_address,
                 kubernetes,
                 process_user,

@@ -1,12 +1,31 @@
-//! Where a tier keeps a complete file.
+//! Where a tier keeps a complete file, and how one shows that nothing has written to it.
 
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use fluvial_base::manifest::Digest;
 use serde::{Deserialize, Serialize};
 
 /// The subdirectory of a tier that holds its complete files.
 pub(crate) const OBJECTS: &str = "objects";
+
+/// The modification time of every verified file, in seconds: the start of the year 2000. Any write changes it.
+const VERIFIED_TIME: u32 = 946_684_800;
+
+/// Marks a file as verified, and makes it read-only.
+pub(crate) fn mark_verified(file: &File) -> io::Result<()> {
+    file.set_modified(UNIX_EPOCH + Duration::from_secs(VERIFIED_TIME.into()))?;
+    file.set_permissions(Permissions::from_mode(0o444))
+}
+
+/// Whether a file is still in the cache, and nothing has written to it since it was verified.
+#[must_use]
+pub fn is_untouched(file: &File) -> bool {
+    file.metadata().is_ok_and(|found| found.mtime() == i64::from(VERIFIED_TIME) && found.nlink() > 0)
+}
 
 /// A complete, verified file in the cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

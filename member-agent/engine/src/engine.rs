@@ -5,6 +5,7 @@
 //! cancel-safe: after a future is dropped, the same call resumes.
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
@@ -95,6 +96,8 @@ pub struct OpenFile {
     pub size: u64,
     /// How the file's contents are read.
     pub contents: Contents,
+    /// Reads a complete file and checks what it reads. `None` unless the contents are complete.
+    pub checked: Option<Arc<dyn CheckedFile>>,
     /// Protects the file from eviction until dropped.
     pub lease: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -126,6 +129,18 @@ pub trait Filling: Send + Sync {
     /// Lets the engine downcast to its own type.
     fn as_any(&self) -> &dyn Any;
 }
+
+/// A complete file whose reads are compared with its checksums.
+pub trait CheckedFile: Send + Sync {
+    /// Reads `length` bytes from `offset`, or fewer at the end of the file. Blocking.
+    ///
+    /// # Errors
+    /// If the file is damaged. It is then removed from the cache.
+    fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError>;
+}
+
+/// How many damaged files have been removed since startup, by the uid of their dataset.
+pub type DamageCounts = HashMap<String, u64>;
 
 /// A file that is read from its source.
 #[async_trait]
@@ -384,6 +399,29 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// As [`Engine::open`].
     async fn prefetch_file(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError>;
+
+    /// Reads all cached files of a dataset, and removes those that are damaged. The result is part of the dataset's
+    /// [status](Engine::status) from then on. Does nothing if the last verification was for the same `request`.
+    ///
+    /// # Errors
+    /// If the engine cannot use its state.
+    async fn verify(&self, uid: &str, request: &str) -> Result<(), EngineError>;
+
+    /// Tells when a damaged file has been removed, so that [`Engine::load`] has something to do again.
+    fn damage(&self) -> watch::Receiver<DamageCounts>;
+
+    /// Opens a file of a dataset's main version, if it provably has the contents of a bucket's object with this size and
+    /// tag. A file that is not cached yet is fetched on demand.
+    ///
+    /// # Errors
+    /// As [`Engine::open`].
+    async fn open_object(
+        &self,
+        uid: &str,
+        path: &RelativePath,
+        size: u64,
+        tag: &str,
+    ) -> Result<Option<OpenFile>, EngineError>;
 
     /// A dataset's cache status; `None` if it is not prepared. The phase is `Ready`, `Partial`, `Filling` or
     /// `OnDemand`. Reporting failures is up to the caller of [`Engine::load`].

@@ -17,10 +17,12 @@ pub mod contract;
 pub mod engine;
 pub mod nodecache;
 
-pub use cached_file::CachedFile;
+pub use cached_file::{CachedFile, is_untouched};
 pub use engine::{
-    CacheRequest, Contents, Engine, EngineError, Fallback, Filling, Loaded, OpenFile, PrefetchProgress,
-    PrefetchRequest, UncachedFile,
+    CacheRequest, CheckedFile, Contents, DamageCounts, Engine, EngineError, Fallback, Filling, Loaded, OpenFile,
+    PrefetchProgress, PrefetchRequest, UncachedFile,
 };
 pub use nodecache::peer_cache::{FromPeer, Peers, SharedRange};
-pub use nodecache::{InFlight, NodeCache, NodeCacheConfig, PART_BYTES, PIECE_BYTES, RANGE_BYTES, Tier, Watermarks};
+pub use nodecache::{
+    CHECK_INTERVAL, InFlight, NodeCache, NodeCacheConfig, PART_BYTES, PIECE_BYTES, RANGE_BYTES, Tier, Watermarks,
+};

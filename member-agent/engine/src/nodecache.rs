@@ -4,7 +4,7 @@
 //! TIER/objects/ab/abcd…   a complete, verified file (an object), named by its BLAKE3 digest if the version has
 //!                         one, or else by the hash of dataset uid, root and path
 //! TIER/unfinished/RUN-N   a partial file
-//! INDEX                   SQLite: complete objects, synced parts of partial files, and each path's object
+//! INDEX                   SQLite: complete objects and their checksums, synced parts of partial files, and each path's object
 //! ```
 //! A file goes to the first tier where it fits. Above a tier's high watermark, on-demand files are evicted in the
 //! background, least recently opened first, down to the low watermark. Fetches are at most [`RANGE_BYTES`] long. By
@@ -21,12 +21,16 @@
 
 mod access_order;
 mod blocking;
+mod checksums;
 mod config;
 mod context;
 mod fill;
+mod filler;
 mod index;
+mod integrity;
 mod locations;
 mod maintenance;
+mod objects;
 mod open;
 mod orders;
 mod origin;
@@ -46,25 +50,35 @@ mod versions;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, NodeUsage};
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_transfer::BlockStore;
+use quick_cache::sync::Cache;
 use tokio::sync::{Semaphore, watch};
 
 use self::blocking::blocking;
 pub use self::config::{PARALLEL_FILES, PARALLEL_RANGES, PART_BYTES, RANGE_BYTES, Tier, Watermarks};
 use self::context::FetchContext;
-use self::peer_cache::{PartHashes, Peers, SharedRange};
-use self::state::{MaintenanceTask, Shared};
+use self::peer_cache::{Peers, SharedRange};
+use self::state::{ByBlocks, MaintenanceTask, Shared};
 use self::store::Store;
 use crate::cached_file::CachedFile;
-use crate::engine::{CacheRequest, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest};
+use crate::engine::{
+    CacheRequest, DamageCounts, Engine, EngineError, Loaded, OpenFile, PrefetchProgress, PrefetchRequest,
+};
 
 /// The size of one readahead buffer for an uncached file.
 pub const PIECE_BYTES: u64 = uncached::PIECE;
+
+/// The default of [`NodeCacheConfig::check_interval`].
+pub const CHECK_INTERVAL: Duration = Duration::from_hours(7 * 24);
+/// The memory for checksums, which covers 512 GiB of files, and the expected number of these.
+const CACHED_CHECKSUM_BYTES: u64 = 32 << 20;
+const CACHED_CHECKSUM_FILES: usize = 256;
 
 /// The bytes that a cache has fetched since startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,6 +122,8 @@ pub struct NodeCacheConfig {
     pub peers: Option<Arc<dyn Peers>>,
     /// Limits on data buffered in memory.
     pub in_flight: InFlight,
+    /// How often each cached file is verified in the background.
+    pub check_interval: Duration,
 }
 
 /// The node cache; clones share it.
@@ -122,7 +138,7 @@ impl NodeCache {
     /// # Errors
     /// If a directory or the index is unusable.
     pub fn open(config: NodeCacheConfig) -> Result<Self, EngineError> {
-        let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight } = config;
+        let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight, check_interval } = config;
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
         let prefetched = pattern_prefetch::PARTS.min(parts / 4);
         let store = Store::open(&index, tiers)?;
@@ -132,7 +148,6 @@ impl NodeCache {
             parts,
             peers,
             asked: Arc::new(Semaphore::new(in_flight.asked.max(1))),
-            part_hashes: PartHashes::default(),
             mounts: Mutex::default(),
             source_bytes: AtomicU64::new(0),
             peer_bytes: AtomicU64::new(0),
@@ -151,6 +166,8 @@ impl NodeCache {
             prefetched,
             misses: AtomicU64::new(0),
             hits: AtomicU64::new(0),
+            checksums: Cache::with_weighter(CACHED_CHECKSUM_FILES, CACHED_CHECKSUM_BYTES, ByBlocks),
+            check_interval,
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -270,6 +287,24 @@ impl Engine for NodeCache {
         }
         let uid = uid.to_owned();
         self.blocking("locate", move |shared| locations::find(&shared.store, &uid, root, &paths, opened)).await
+    }
+
+    async fn verify(&self, uid: &str, request: &str) -> Result<(), EngineError> {
+        self.unless_stopped("verify", integrity::verify(&self.shared, uid, request)).await
+    }
+
+    fn damage(&self) -> watch::Receiver<DamageCounts> {
+        self.shared.store.damage.subscribe()
+    }
+
+    async fn open_object(
+        &self,
+        uid: &str,
+        path: &RelativePath,
+        size: u64,
+        tag: &str,
+    ) -> Result<Option<OpenFile>, EngineError> {
+        self.unless_stopped("open", objects::open(&self.shared, uid, path, size, tag)).await
     }
 
     async fn status(&self, uid: &str) -> Result<Option<CacheReport>, EngineError> {

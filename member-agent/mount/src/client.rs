@@ -354,17 +354,18 @@ impl Remote {
     }
 
     /// Asks the agent to fill a range of the cache file. `None` if there is no cache file and an uncached read is
-    /// needed.
-    async fn fill(&self, offset: u64, end: u64) -> io::Result<Option<Arc<File>>> {
+    /// needed. With `confirm`, the agent is asked even if the range has arrived, unless the file has been verified.
+    async fn fill(&self, offset: u64, end: u64, confirm: bool) -> io::Result<Option<Arc<File>>> {
+        let cached_file = || self.cached_file(offset, end).filter(|_| !confirm || self.agent_handle().complete);
         let mut lost = None;
         loop {
-            if let Some(file) = self.cached_file(offset, end) {
+            if let Some(file) = cached_file() {
                 return Ok(Some(file));
             }
             let handle = self.handle(lost).await?;
             let Some(file) = handle.file else { return Ok(None) };
             // The file may be complete after reopening.
-            if let Some(file) = self.cached_file(offset, end) {
+            if let Some(file) = cached_file() {
                 return Ok(Some(file));
             }
             let (number, length) = (handle.number, end - offset);
@@ -421,8 +422,10 @@ impl ReadAt for Arc<Remote> {
                 self.clone().read_ahead(range.start, range.end);
             }
         }
+        // The read that ends a file fails if the bytes before it turn out to be wrong.
+        let confirm = end == self.size && self.client.link.borrow().is_some();
         loop {
-            if let Some(file) = self.fill(offset, end).await? {
+            if let Some(file) = self.fill(offset, end, confirm).await? {
                 // This read is fast, because the agent has just written the range and it is still in the page cache.
                 return Ok(read_file(&file, offset, length)?.into());
             }
@@ -437,7 +440,7 @@ impl Remote {
     /// Reads ahead in the background. Errors are ignored: the real read retries and reports them.
     fn read_ahead(self: Arc<Self>, from: u64, to: u64) {
         fluvial_runtime::spawn(async move {
-            if let Err(error) = self.fill(from, to).await {
+            if let Err(error) = self.fill(from, to, false).await {
                 tracing::debug!(%error, "readahead failed");
             }
         });

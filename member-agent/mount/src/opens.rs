@@ -10,9 +10,10 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use fluvial_engine::is_untouched;
 use fuser::BackingId;
 
-use crate::files::Opened;
+use crate::files::{Contents, Opened};
 use crate::raw;
 use crate::table::Table;
 
@@ -107,6 +108,11 @@ impl Opens {
     pub(crate) fn again(&mut self, inode: u64) -> Option<(Arc<Opened>, Arc<Registered>)> {
         let opens = self.inodes.get_mut(&inode)?;
         let found = opens.kept.clone().zip(opens.backing.clone())?;
+        // The cache may have found damage in the file. An inode that is open cannot change its backing file.
+        if !opens.is_open() && matches!(&found.0.contents, Contents::Complete(file) if !is_untouched(file)) {
+            self.inodes.remove(&inode);
+            return None;
+        }
         opens.passthrough += 1;
         Some(found)
     }
@@ -168,7 +174,6 @@ impl InodeOpens {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::Contents;
 
     /// Opens an inode in passthrough mode.
     fn open(opens: &mut Opens, inode: u64) {

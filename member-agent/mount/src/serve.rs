@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
-use fluvial_engine::{Contents, Engine, EngineError};
+use fluvial_engine::{Contents, Engine, EngineError, OpenFile};
 use fluvial_transfer::BlockStore;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
 use futures::FutureExt as _;
@@ -467,7 +467,7 @@ impl Connection {
             has_placeholder: slot.has_placeholder,
             consumer: slot.consumer.clone(),
             locates: true,
-            opens_objects: false,
+            opens_objects: true,
             volume: slot.volume,
             targets: slot.writes.as_ref().map(|writes| (writes.staging.clone(), targets.len())),
             for_all: slot.writes.as_ref().is_some_and(|writes| writes.for_all),
@@ -483,6 +483,13 @@ impl Connection {
         let Ok(_permit) = self.permits.acquire().await else { return };
         let (request, answered) = match message {
             FromMount::Open { request, root, path } => (request, self.open(request, root, &path).await),
+            FromMount::OpenObject { request, path, size, tag } => {
+                match self.engine.open_object(&self.slot.uid, &path, size, &tag).await {
+                    Ok(Some(open)) => return self.hand_over(request, open).await,
+                    // The mount reads from the bucket instead, and reports any error from there.
+                    Ok(None) | Err(_) => (request, self.lost(request).await),
+                }
+            }
             FromMount::Keep { request, root, path } => (request, self.keep(request, root, &path).await),
             FromMount::Fill { request, handle, offset, length } => {
                 (request, self.fill(request, handle, offset, length).await)
@@ -522,6 +529,11 @@ impl Connection {
         {
             return Err(EngineError::NotFound { root, path });
         }
+        self.hand_over(request, open).await;
+        Ok(())
+    }
+
+    async fn hand_over(&self, request: u64, open: OpenFile) {
         let (opened, file) = match &open.contents {
             Contents::Complete(file) => (OpenedAs::Complete, Some(file.clone())),
             Contents::Filling(file, _) => (OpenedAs::Filling, Some(file.clone())),
@@ -531,7 +543,6 @@ impl Connection {
         let contents = (opened != OpenedAs::Complete).then_some(open.contents);
         self.files().insert(handle, Arc::new(ServedFile { contents, _lease: open.lease }));
         self.answer(FromAgent::Opened { request, handle, opened }, file.as_deref()).await;
-        Ok(())
     }
 
     /// Pins a complete file that the mount process already has open.

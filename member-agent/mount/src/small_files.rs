@@ -41,10 +41,10 @@ impl SmallFiles {
         self.locations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the cached file, if its location is known and it is still there.
+    /// Opens the cached file, if its location is known and it is still there, unchanged.
     pub(crate) fn open(&self, inode: &Inode) -> Option<File> {
         let location = self.locations().get(inode.version, inode.preorder)?;
-        let file = File::open(location.path()).ok();
+        let file = File::open(location.path()).ok().filter(fluvial_engine::is_untouched);
         if file.is_none() {
             self.locations().set(inode.version, inode.preorder, None, self.started.elapsed());
         }

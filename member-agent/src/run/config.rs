@@ -32,6 +32,8 @@ pub struct AgentConfig {
     pub hubs: Vec<String>,
     /// Staging limit per writable mount; defaults to [`STAGING_BYTES`].
     pub staging_bytes: Option<u64>,
+    /// How often each cached file is verified; defaults to [`fluvial_engine::CHECK_INTERVAL`].
+    pub cache_check_interval: Option<std::time::Duration>,
     /// The memory limit.
     pub memory: MemoryLimit,
     /// Cache tiers, fastest first; if empty, one SSD tier in the data directory.

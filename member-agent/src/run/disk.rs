@@ -46,6 +46,7 @@ pub(super) struct Opened {
 
 /// Opens everything that is on disk.
 pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> Result<Opened, StartError> {
+    let check_interval = config.cache_check_interval.unwrap_or(fluvial_engine::CHECK_INTERVAL);
     let AgentConfig { data_dir, hubs, memory, tiers, without_cache, node_name, labels, in_pod, kubernetes, .. } =
         config;
     let dir = DataDir::open(&data_dir).map_err(StartError::Identity)?;
@@ -85,6 +86,7 @@ pub(super) fn open(config: AgentConfig, sharing: watch::Receiver<Vec<Node>>) -> 
         blocks: blocks.clone(),
         peers,
         in_flight: memory.in_flight(),
+        check_interval,
     };
     let cache = Arc::new(NodeCache::open(cache).map_err(StartError::Engine)?);
     Ok(Opened { dir, agent, credentials, denied, dialler, ledger, blocks, journal, node, cache, workers, share })

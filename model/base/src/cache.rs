@@ -140,7 +140,48 @@ pub struct CacheReport {
     /// Set if pods read the dataset through claims that the agent creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ClaimStates>,
+    /// The result of the last verification that was requested, once it has ended on all nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Box<CacheVerification>>,
     pub problem: Option<Problem>,
+}
+
+/// What reading all of a dataset's cached files has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CacheVerification {
+    /// The value of the dataset's annotation `fluvial.io/verify-caches-requested` that this answers.
+    pub request: String,
+    /// The files and bytes that were read, summed over the nodes.
+    pub files: u64,
+    pub bytes: u64,
+    /// How many of the files were damaged. They have been removed, and are fetched again.
+    pub damaged: u64,
+    /// The paths of the first ten of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged_paths: Vec<String>,
+    /// Why the cache was not verified, if it was not.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub skipped: String,
+}
+
+impl CacheVerification {
+    const MAX_PATHS: usize = 10;
+
+    pub fn add_damaged(&mut self, count: u64, paths: impl IntoIterator<Item = String>) {
+        self.damaged += count;
+        self.damaged_paths.extend(paths);
+        self.damaged_paths.truncate(Self::MAX_PATHS);
+    }
+
+    /// The sum of two nodes' results. `None` if they answer different requests.
+    #[must_use]
+    pub fn plus(mut self, other: &Self) -> Option<Self> {
+        self.files += other.files;
+        self.bytes += other.bytes;
+        self.add_damaged(other.damaged, other.damaged_paths.iter().cloned());
+        (self.request == other.request).then_some(self)
+    }
 }
 
 /// For each PersistentVolumeClaim of a dataset, why pods cannot mount it, or `None` if they can. The key is the

@@ -130,6 +130,9 @@ pub struct CacheWork {
     /// The current version is not cached, and `root` is that of the first entry in `versions`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_pinned: bool,
+    /// A new value asks each node to verify its cached files once.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub verification: String,
     /// Paths to hold; all if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,

@@ -160,6 +160,8 @@ pub const MAX_RESULT_BYTES: u64 = 4096;
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     let mut merged = own;
     for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
+        let both = merged.verification.take().zip(other.verification.as_ref());
+        merged.verification = both.and_then(|(own, theirs)| own.plus(theirs)).map(Box::new);
         let is_up_to_date = !other.describes_other_paths(&merged.paths_digest);
         for version in &mut merged.versions {
             match other.versions.iter().find(|theirs| is_up_to_date && theirs.root == version.root) {

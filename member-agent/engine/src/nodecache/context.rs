@@ -10,7 +10,7 @@ use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::config::PART_BYTES;
-use super::peer_cache::{PartHashes, Peers};
+use super::peer_cache::Peers;
 use super::store::Store;
 use crate::engine::{CacheRequest, EngineError};
 
@@ -54,7 +54,6 @@ pub(super) struct FetchContext {
     pub(super) peers: Option<Arc<dyn Peers>>,
     /// Permits for peer fetches. They are separate so that slow peers cannot block source fetches.
     pub(super) asked: Arc<Semaphore>,
-    pub(super) part_hashes: PartHashes,
     /// The sources of the versions prepared since startup, by dataset uid, in order of preference.
     pub(super) mounts: Mutex<HashMap<String, Vec<Arc<Sources>>>>,
     /// Bytes fetched from sources and from peers.

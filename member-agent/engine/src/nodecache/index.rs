@@ -20,9 +20,11 @@ use fluvial_transfer::records::checked_database::CheckedDatabase;
 use fluvial_transfer::records::database::Durability;
 use rusqlite::{Connection, OptionalExtension, params};
 
+use super::checksums::Checksums;
 use super::config::PART_BYTES;
 use crate::engine::EngineError;
 
+pub(super) mod checks;
 mod eviction;
 mod orders;
 mod subtree;
@@ -180,12 +182,13 @@ impl Index {
             let connection = CheckedDatabase::open_or_reset(file, Durability::Later, "files are cached again")?;
             let shape: i64 = connection.pragma_query_value(None, "user_version", |row| row.get(0))?;
             if shape != SHAPE {
-                for table in ["objects", "datasets", "uses", "unfinished", "orders"] {
+                for table in ["objects", "datasets", "uses", "unfinished", "orders", "checksums", "verifications"] {
                     connection.execute_batch(&format!("DROP TABLE IF EXISTS {table}"))?;
                 }
                 connection.pragma_update(None, "user_version", SHAPE)?;
             }
             connection.execute_batch(SCHEMA)?;
+            checks::extend_schema(&connection)?;
             Ok(connection)
         };
         Ok(Self { connection: open().map_err(failed("open"))?, memo: RefCell::default() })
@@ -244,14 +247,24 @@ impl Index {
     }
 
     /// Records an object. Returns false, recording nothing, if it is unreferenced or already present.
-    pub(super) fn add(&self, object: &Object, digest: &Digest, now: i64) -> Result<bool, EngineError> {
+    pub(super) fn add(
+        &self,
+        object: &Object,
+        checksums: &Checksums,
+        tag: Option<&str>,
+        now: i64,
+    ) -> Result<bool, EngineError> {
         self.memo.take();
         let added = self.connection.execute(
-            "INSERT OR IGNORE INTO objects(id, tier, bytes, digest, opened, synced)
-             SELECT ?1, ?2, ?3, ?4, ?5, 0 WHERE EXISTS(SELECT 1 FROM uses WHERE object = ?1)",
-            params![object.id, object.tier, stored(object.bytes), digest.to_string(), now],
+            "INSERT OR IGNORE INTO objects(id, tier, bytes, digest, opened, synced, checked, tag)
+             SELECT ?1, ?2, ?3, ?4, ?5, 0, ?5, ?6 WHERE EXISTS(SELECT 1 FROM uses WHERE object = ?1)",
+            params![object.id, object.tier, stored(object.bytes), checksums.digest.to_string(), now, tag],
         );
-        added.map(|rows| rows == 1).map_err(failed("record object"))
+        let is_added = added.map_err(failed("record object"))? == 1;
+        if is_added {
+            self.set_blocks(&object.id, &checksums.blocks)?;
+        }
+        Ok(is_added)
     }
 
     /// Looks up what is needed to open a path of a prepared version, including the dataset's name.
@@ -290,16 +303,6 @@ impl Index {
         // If the stored digest cannot be parsed, use one that will not match the file.
         let digest = |text: String| text.parse().unwrap_or_else(|_| Digest::of(text.as_bytes()));
         Ok(rows.into_iter().map(|(object, text)| (object, digest(text))).collect())
-    }
-
-    /// The digest computed when an object was fetched.
-    pub(super) fn digest_of(&self, id: &str) -> Result<Option<Digest>, EngineError> {
-        let found: Option<Option<String>> = self
-            .connection
-            .query_row("SELECT digest FROM objects WHERE id = ?1", [id], |row| row.get(0))
-            .optional()
-            .map_err(failed("look up digest"))?;
-        Ok(found.flatten().and_then(|text| text.parse().ok()))
     }
 
     /// Marks objects as synced.

@@ -1,4 +1,5 @@
-//! Background maintenance: checkpoints partial files, saves access orders and evicts tiers above their high watermark.
+//! Background maintenance: checkpoints partial files, saves access orders, evicts tiers above their high watermark
+//! and verifies complete files.
 //!
 //! A checkpoint first captures the present parts, then syncs the tier, then writes the index unless it was invalidated
 //! meanwhile. Parts that arrive after the capture go into the next checkpoint.
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use super::blocking::blocking;
 use super::index::Unfinished;
+use super::integrity;
 use super::state::Shared;
 use crate::engine::EngineError;
 
@@ -21,7 +23,8 @@ pub(super) fn begin(shared: &Arc<Shared>) {
         return;
     }
     let (weak, mut stopped) = (Arc::downgrade(shared), shared.stopped.subscribe());
-    *task = Some(fluvial_runtime::spawn(async move {
+    let checks = integrity::keep_checking(weak.clone(), shared.check_interval);
+    let rounds = async move {
         loop {
             tokio::select! {
                 biased;
@@ -32,6 +35,12 @@ pub(super) fn begin(shared: &Arc<Shared>) {
             if let Err(error) = blocking("maintain the cache", move || round(&shared)).await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "cache maintenance failed");
             }
+        }
+    };
+    *task = Some(fluvial_runtime::spawn(async move {
+        tokio::select! {
+            () = rounds => {}
+            () = checks => {}
         }
     }));
 }

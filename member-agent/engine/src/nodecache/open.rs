@@ -6,9 +6,10 @@ use fluvial_base::manifest::{RelativePath, Root};
 
 use super::blocking::blocking;
 use super::fill::{Download, begin};
+use super::filler::Filler;
 use super::index::{Missing, Object};
+use super::integrity::OpenObject;
 use super::origin::DatasetVersion;
-use super::partial::Filler;
 use super::pattern_prefetch;
 use super::state::Shared;
 use super::uncached::Direct;
@@ -43,7 +44,7 @@ pub(super) async fn open_for_peer(
 }
 
 /// Opens a file. `reads` is true for real readers, whose access order is recorded.
-async fn open_as(
+pub(super) async fn open_as(
     shared: &Arc<Shared>,
     uid: &str,
     root: Root,
@@ -83,13 +84,13 @@ async fn open_as(
                 partial.fill_all().await?;
             }
             tag = partial.tag();
-            let filler = Filler { partial: partial.clone(), uid: uid.to_owned(), orders: shared.orders.clone() };
-            OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), lease: None }
+            let filler = Filler::new(partial.clone(), uid, shared.orders.clone());
+            OpenFile { size, contents: Contents::Filling(partial.file(), Arc::new(filler)), checked: None, lease: None }
         }
         Download::NoSpace(origin) => {
             tag = origin.tag();
             let reader = Direct::new(shared.clone(), origin);
-            OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), lease: None }
+            OpenFile { size, contents: Contents::Uncached(Arc::new(reader)), checked: None, lease: None }
         }
     };
     Ok(OpenedObject { object, tag, file: open })
@@ -137,7 +138,7 @@ async fn lookup(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath
     blocking("open", move || lookup_blocking(&shared, &uid, root, &path)).await
 }
 
-fn lookup_blocking(shared: &Shared, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
+fn lookup_blocking(shared: &Arc<Shared>, uid: &str, root: Root, path: &str) -> Result<Lookup, EngineError> {
     let openable = shared.store.lock().index.openable(uid, root, path)?;
     match openable.file {
         None => Err(EngineError::NotFound { root, path: path.to_owned() }),
@@ -152,8 +153,14 @@ fn lookup_blocking(shared: &Shared, uid: &str, root: Root, path: &str) -> Result
     }
 }
 
-fn complete(shared: &Shared, object: &Object, opened: i64) -> Result<Option<OpenFile>, EngineError> {
+/// Opens a complete file. `None` if it is gone or damaged.
+fn complete(shared: &Arc<Shared>, object: &Object, opened: i64) -> Result<Option<OpenFile>, EngineError> {
     let Some((file, lease)) = shared.store.open_object(object, opened)? else { return Ok(None) };
-    let contents = Contents::Complete(Arc::new(file));
-    Ok(Some(OpenFile { size: object.bytes, contents, lease: Some(Arc::new(lease)) }))
+    let open = OpenObject { shared: shared.clone(), object: object.clone(), file: Arc::new(file) };
+    Ok(open.is_usable()?.then(|| OpenFile {
+        size: object.bytes,
+        contents: Contents::Complete(open.file.clone()),
+        checked: Some(Arc::new(open)),
+        lease: Some(Arc::new(lease)),
+    }))
 }

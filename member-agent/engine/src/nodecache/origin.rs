@@ -1,5 +1,6 @@
 //! Reads a file at its source, or at a fallback if that fails, checking that it is still the version in the manifest.
 
+use std::collections::HashMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -38,6 +39,20 @@ pub(super) struct Origin {
     tag: Option<Tag>,
     /// The source version is unknown, and is checked during the file's single read.
     unseen: bool,
+    deliveries: Mutex<Deliveries>,
+}
+
+/// Where the bytes of a download have come from.
+#[derive(Default)]
+struct Deliveries {
+    backends: Vec<Arc<dyn Reader>>,
+    bytes_by_tag: HashMap<String, u64>,
+    /// The backends of earlier downloads that had the wrong digest.
+    avoided: Vec<Arc<dyn Reader>>,
+}
+
+fn contains(backends: &[Arc<dyn Reader>], place: &Place) -> bool {
+    backends.iter().any(|backend| Arc::ptr_eq(backend, &place.backend))
 }
 
 /// One place where the file can be read: a backend and the path there.
@@ -89,6 +104,7 @@ impl Origin {
             is_suspect: AtomicBool::new(false),
             tag: None,
             unseen: false,
+            deliveries: Mutex::default(),
         };
         if origin.file.digest.is_some() {
             return Ok(origin);
@@ -170,6 +186,42 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
+    /// The version at the source of which the downloaded file is a copy, if that is known.
+    pub(super) fn proven_tag(&self) -> Option<String> {
+        let deliveries = self.deliveries();
+        let whole = deliveries.bytes_by_tag.iter().find(|(_, bytes)| **bytes >= self.file.bytes);
+        self.tag().or_else(|| whole.map(|(tag, _)| tag.clone()))
+    }
+
+    /// Prepares another download after one with the wrong digest. With `blames_places`, it avoids the places that have
+    /// delivered the last one, and returns whether any other place is left.
+    pub(super) fn start_again(&self, blames_places: bool) -> bool {
+        let places = self.places();
+        let mut deliveries = self.deliveries();
+        let Deliveries { backends, mut avoided, .. } = std::mem::take(&mut *deliveries);
+        let is_blamed = blames_places && !backends.is_empty();
+        for backend in backends.into_iter().filter(|_| is_blamed) {
+            let (dataset, path, place) = (&self.dataset, &self.file.path, backend.name());
+            tracing::warn!(dataset, path, place, "a place has delivered a file with the wrong digest");
+            avoided.push(backend);
+        }
+        let has_others = places.iter().any(|(place, _)| !contains(&avoided, place));
+        if has_others {
+            deliveries.avoided = avoided;
+        }
+        is_blamed && has_others
+    }
+
+    fn deliveries(&self) -> MutexGuard<'_, Deliveries> {
+        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record_delivery(&self, tag: Option<&Tag>, data: &Bytes) {
+        if let Some(tag) = tag {
+            *self.deliveries().bytes_by_tag.entry(tag.0.clone()).or_default() += data.len() as u64;
+        }
+    }
+
     fn known_places(&self) -> MutexGuard<'_, Vec<Arc<Place>>> {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -203,7 +255,11 @@ impl Origin {
 
     /// Reads exactly `length` bytes at `offset`.
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
-        let places = self.places();
+        let mut places = self.places();
+        let avoided = self.deliveries().avoided.clone();
+        if places.iter().any(|(place, _)| !contains(&avoided, place)) {
+            places.retain(|(place, _)| !contains(&avoided, place));
+        }
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
         let attempt = |at: usize| self.attempt(places[at].0.clone(), offset, length, places.len() > 1);
         let on_outage = |at: usize, error: Option<&EngineError>| {
@@ -216,6 +272,9 @@ impl Origin {
             let error = errors.into_iter().min_by_key(|error| !error.is_transient());
             error.unwrap_or(EngineError::Stopped { op: "read" })
         })?;
+        if !contains(&self.deliveries().backends, &place) {
+            self.deliveries().backends.push(place.backend.clone());
+        }
         let mut known = self.known_places();
         known.retain(|other| !other.has_backend_of(&place));
         known.insert(0, place);
@@ -255,11 +314,13 @@ impl Origin {
     async fn read_from(&self, place: &Place, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         if !self.unseen {
             let tag = self.tag_at(place).await?;
-            return place.backend.read(&place.path, tag, offset, length).await.map_err(|error| self.of_source(error));
+            let read = place.backend.read(&place.path, tag, offset, length).await;
+            return read.inspect(|data| self.record_delivery(tag, data)).map_err(|error| self.of_source(error));
         }
         match place.backend.fetch(&place.path, self.file.bytes).await {
-            Ok((Found { entry: Entry::File(found), .. }, data)) => {
+            Ok((Found { entry: Entry::File(found), tag, .. }, data)) => {
                 self.check(place, found.size, found.mtime_ns)?;
+                self.record_delivery(Some(&tag), &data);
                 let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
                 Ok(data.slice(at(offset)..at(offset.saturating_add(length))))
             }

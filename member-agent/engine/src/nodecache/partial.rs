@@ -9,7 +9,6 @@
 //!
 //! Invariant: a part is marked present only after its bytes, from the requested source version, have been written.
 
-use std::any::Any;
 use std::collections::HashMap;
 use std::fs::File;
 use std::ops::Range;
@@ -18,23 +17,22 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::cache::range_end;
-use fluvial_base::manifest::Digest;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::blocking::blocking;
+use super::checksums::Checksums;
 use super::config::{PARALLEL_RANGES, PART_BYTES, RANGE_BYTES};
 use super::context::FetchContext;
 use super::index::Unfinished;
-use super::orders::AccessOrders;
 use super::origin::Origin;
 use super::peer_cache::{FromPeer, hashes_of};
-use super::provenance::{Provenance, digest_of};
+use super::provenance::Provenance;
 use super::store::reservation::Reservation;
 use super::store::{Lease, PartialBytes};
-use crate::engine::{EngineError, Filling};
+use crate::cached_file::mark_verified;
+use crate::engine::EngineError;
 
 /// The maximum number of parts in one fetch.
 const RANGE_PARTS: usize = (RANGE_BYTES / PART_BYTES) as usize;
@@ -44,7 +42,7 @@ pub(super) struct Partial {
     context: Weak<FetchContext>,
     /// The active downloads, which list this one until it completes or is suspended.
     partials: Arc<Partials>,
-    origin: Origin,
+    pub(super) origin: Origin,
     file: Arc<File>,
     reservation: Mutex<Option<Reservation>>,
     /// The file's tier, and its name in that tier.
@@ -74,7 +72,8 @@ struct Parts {
     uncheckpointed: bool,
     /// Whether the file has been verified and turned into a cache object.
     complete: bool,
-    /// How often verification has failed.
+    /// How often verification has failed, and how often it has with no other place left to try.
+    mismatches: u32,
     refused: u32,
     /// Which sources or peers supplied the parts.
     from: Provenance,
@@ -118,8 +117,16 @@ impl Partial {
             }
         }
         let left = parts.iter().filter(|part| **part != Part::Present).count();
-        let parts =
-            Parts { parts, left, uncheckpointed: left < count, complete: false, refused: 0, from, broken: None };
+        let parts = Parts {
+            parts,
+            left,
+            uncheckpointed: left < count,
+            complete: false,
+            mismatches: 0,
+            refused: 0,
+            from,
+            broken: None,
+        };
         Self {
             context: Arc::downgrade(context),
             partials: partials.clone(),
@@ -148,6 +155,20 @@ impl Partial {
     /// The file's version at the source, if it is known and needed.
     pub(super) fn tag(&self) -> Option<String> {
         self.origin.tag()
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.parts().complete
+    }
+
+    /// Whether some part has neither arrived nor been requested.
+    pub(super) fn has_missing_parts(&self) -> bool {
+        self.parts().parts.contains(&Part::Missing)
+    }
+
+    /// How often the download has failed its verification and started again.
+    pub(super) fn mismatches(&self) -> u32 {
+        self.parts().mismatches
     }
 
     /// The hash that a part had when it arrived.
@@ -239,7 +260,7 @@ impl Partial {
         self.fill_range(offset, length, false).await
     }
 
-    async fn fill_parallel(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
+    pub(super) async fn fill_parallel(self: &Arc<Self>, offset: u64, length: u64) -> Result<(), EngineError> {
         let useful = usize::try_from(length.div_ceil(RANGE_BYTES)).unwrap_or(usize::MAX).clamp(1, PARALLEL_RANGES);
         futures::future::try_join_all((0..useful).map(|_| self.fill_range(offset, length, false))).await.map(drop)
     }
@@ -401,9 +422,9 @@ impl Partial {
         let Some(mut reservation) = taken else { return Ok(()) };
         self.epoch.fetch_add(1, Ordering::AcqRel);
         let verified = self.verify(whole).map_err(|error| reservation.mark_tier_failed("read cached file", &error));
-        let finished = verified.and_then(|digest| match digest {
+        let finished = verified.and_then(|checksums| match checksums {
             None => Ok(None),
-            Some(digest) => reservation.keep(&digest).map(|()| Some(digest)),
+            Some(checksums) => reservation.keep(&checksums, self.origin.proven_tag().as_deref()).map(Some),
         });
         if matches!(finished, Ok(None))
             && let Err(error) = reservation.discard_checkpoint()
@@ -414,18 +435,16 @@ impl Partial {
         let mut parts = self.parts();
         let mut retried = false;
         match &finished {
-            Ok(Some(_)) => {
+            Ok(Some(())) => {
                 parts.complete = true;
-                let hashes: Option<Vec<_>> = parts.from.hashes.iter().copied().collect();
-                if let Some(hashes) = hashes.filter(|hashes| hashes.len() == parts.parts.len()) {
-                    context.part_hashes.put(self.object(), Arc::new(hashes));
-                }
                 self.partials.remove_download(self);
             }
             Ok(None) => {
-                // Retry from the source before reporting an error.
+                // Retry from the source, and then from its fallbacks, before reporting an error.
                 let suppliers = std::mem::take(&mut parts.from.suppliers);
                 retried = !suppliers.is_empty() || std::mem::take(&mut parts.from.earlier);
+                retried |= self.origin.start_again(!retried);
+                parts.mismatches += 1;
                 for node in suppliers {
                     tracing::warn!(
                         node,
@@ -468,16 +487,18 @@ impl Partial {
         error
     }
 
-    /// The digest of the fetched data; `None` if it does not match the version's.
-    fn verify(&self, whole: Option<Bytes>) -> std::io::Result<Option<Digest>> {
-        let digest = match whole {
-            Some(data) => Digest::of(&data),
-            None => digest_of(&self.file, self.origin.file.bytes)?,
+    /// The checksums of the fetched data; `None` if it does not match the version's digest.
+    fn verify(&self, whole: Option<Bytes>) -> std::io::Result<Option<Checksums>> {
+        let checksums = match whole {
+            Some(data) => Checksums::of(&data),
+            None => Checksums::of_file(&self.file, self.origin.file.bytes)?,
         };
-        if self.origin.file.digest.is_some_and(|expected| expected != digest) {
+        if self.origin.file.digest.is_some_and(|expected| expected != checksums.digest) {
             return Ok(None);
         }
-        Ok(Some(digest))
+        // Without the mark, the file is verified again when it is opened.
+        let _ = mark_verified(&self.file);
+        Ok(Some(checksums))
     }
 }
 
@@ -544,32 +565,6 @@ impl PendingCheckpoint {
     /// Schedules a retry of a checkpoint that could not be written.
     pub(super) fn retry_checkpoint(&self) {
         self.partial.parts().uncheckpointed = true;
-    }
-}
-
-/// A reader's handle to a partial file.
-pub(super) struct Filler {
-    pub(super) partial: Arc<Partial>,
-    /// The uid of the dataset in which the file was opened.
-    pub(super) uid: String,
-    /// The access orders, which record this reader's reads.
-    pub(super) orders: Arc<AccessOrders>,
-}
-
-#[async_trait]
-impl Filling for Filler {
-    async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
-        let file = &self.partial.origin.file;
-        self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
-        self.partial.fill_parallel(offset, length).await
-    }
-
-    fn is_complete(&self) -> bool {
-        self.partial.parts().complete
-    }
-
-    fn as_any(&self) -> &dyn Any {
-        self
     }
 }
 

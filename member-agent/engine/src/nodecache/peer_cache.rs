@@ -5,20 +5,14 @@
 //! fetched once.
 //!
 //! Before serving a part, a node checks its hash, so a corrupt cache file is not passed on. Hashes of partial files are
-//! taken on arrival; those of complete files while their digest is verified. The receiver verifies data as if it came
+//! taken on arrival; complete files have their checksums. The receiver verifies data as if it came
 //! from the source, and avoids a node that sent wrong bytes for a while.
-
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, RelativePath, Root};
 
 use super::config::PART_BYTES;
-
-/// The number of part hashes kept in memory: 32 MiB of hashes, which cover 1 TiB of files.
-const HASHES_KEPT: usize = 1 << 20;
 
 /// A byte range of a file, as one node requests it from another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,45 +54,6 @@ pub trait Peers: Send + Sync + 'static {
 
     /// Avoids a node for a while because it sent wrong bytes.
     fn distrust(&self, node: &str);
-}
-
-/// A FIFO cache of the part hashes of complete files, by object.
-#[derive(Default)]
-pub(super) struct PartHashes {
-    kept: Mutex<HashCache>,
-}
-
-#[derive(Default)]
-struct HashCache {
-    by_object: HashMap<String, Arc<Vec<blake3::Hash>>>,
-    order: VecDeque<String>,
-    hashes: usize,
-}
-
-impl PartHashes {
-    fn kept(&self) -> MutexGuard<'_, HashCache> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn get(&self, object: &str) -> Option<Arc<Vec<blake3::Hash>>> {
-        self.kept().by_object.get(object).cloned()
-    }
-
-    pub(super) fn put(&self, object: &str, hashes: Arc<Vec<blake3::Hash>>) {
-        let mut kept = self.kept();
-        kept.hashes += hashes.len();
-        if let Some(before) = kept.by_object.insert(object.to_owned(), hashes) {
-            kept.hashes -= before.len();
-        } else {
-            kept.order.push_back(object.to_owned());
-        }
-        while kept.hashes > HASHES_KEPT {
-            let Some(oldest) = kept.order.pop_front() else { return };
-            if let Some(gone) = kept.by_object.remove(&oldest) {
-                kept.hashes -= gone.len();
-            }
-        }
-    }
 }
 
 /// The hashes of the parts in `data`, which must start at a part boundary.

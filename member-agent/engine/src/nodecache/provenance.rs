@@ -1,10 +1,6 @@
-//! What is needed to verify a partial file: its parts' origins and its digest.
+//! Where the parts of a partial file came from.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::os::unix::fs::FileExt as _;
-
-use fluvial_base::manifest::Digest;
 
 /// Where a file's parts came from; kept while its download is suspended.
 #[derive(Default)]
@@ -24,18 +20,4 @@ impl Provenance {
     pub(super) fn earlier() -> Self {
         Self { earlier: true, ..Self::default() }
     }
-}
-
-/// BLAKE3 of the file's current contents.
-pub(super) fn digest_of(file: &File, bytes: u64) -> std::io::Result<Digest> {
-    let mut hasher = blake3::Hasher::new();
-    let mut buffer = vec![0; 1 << 20];
-    let mut offset = 0;
-    while offset < bytes {
-        let length = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(buffer.len());
-        file.read_exact_at(&mut buffer[..length], offset)?;
-        hasher.update(&buffer[..length]);
-        offset += length as u64;
-    }
-    Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
 }

@@ -29,7 +29,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
         let source = std::io::Error::from(std::io::ErrorKind::InvalidInput);
         return Err(EngineError::Io { op: "share", file: path.to_string(), source });
     }
-    let OpenedObject { object, tag: known_tag, file: OpenFile { size, contents, lease } } =
+    let OpenedObject { tag: known_tag, file: OpenFile { size, contents, checked, lease }, .. } =
         open_for_peer(shared, &uid, root, &path).await?;
     if let (Some(asked), Some(known)) = (&tag, &known_tag)
         && asked != known
@@ -44,21 +44,16 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     let parts = first_part(offset)..first_part(offset + length + PART_BYTES - 1);
     match contents {
         Contents::Uncached(reader) => reader.read(offset, length).await,
-        Contents::Complete(file) => {
-            let shared = shared.clone();
+        Contents::Complete(_) => {
+            let checked = checked.ok_or_else(|| damaged(&path))?;
             blocking("share", move || {
                 let _lease = lease;
-                let hashes = match shared.fetch.part_hashes.get(&object) {
-                    Some(hashes) => hashes,
-                    None => hash_parts(&shared, &object, &file, size)?.ok_or_else(|| damaged(&path))?,
-                };
-                read_checked(&file, offset, length, parts, |part| hashes.get(part).copied(), &path)
+                checked.read(offset, length)
             })
             .await
         }
         Contents::Filling(file, filling) => {
-            let filling =
-                filling.as_any().downcast_ref::<super::partial::Filler>().map(|filler| filler.partial.clone());
+            let filling = filling.as_any().downcast_ref::<super::filler::Filler>().map(|filler| filler.partial.clone());
             let Some(partial) = filling else { return Err(damaged(&path)) };
             partial.fill_from_source(offset, length).await?;
             blocking("share", move || {
@@ -74,33 +69,6 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
 
 fn first_part(offset: u64) -> usize {
     usize::try_from(offset / PART_BYTES).unwrap_or(usize::MAX)
-}
-
-/// Computes a complete file's part hashes while verifying its digest; `None` on a mismatch.
-fn hash_parts(
-    shared: &Shared,
-    object: &str,
-    file: &File,
-    size: u64,
-) -> Result<Option<Arc<Vec<blake3::Hash>>>, EngineError> {
-    let digest = shared.store.lock().index.digest_of(object)?;
-    let io = |source| EngineError::Io { op: "share", file: object.to_owned(), source };
-    let (mut whole, mut hashes) = (blake3::Hasher::new(), Vec::new());
-    let mut buffer = vec![0; usize::try_from(PART_BYTES).unwrap_or(usize::MAX)];
-    let mut at = 0;
-    while at < size {
-        let length = usize::try_from((size - at).min(PART_BYTES)).unwrap_or(usize::MAX);
-        file.read_exact_at(&mut buffer[..length], at).map_err(io)?;
-        whole.update(&buffer[..length]);
-        hashes.push(blake3::hash(&buffer[..length]));
-        at += length as u64;
-    }
-    if digest.is_none_or(|digest| digest.as_bytes() != whole.finalize().as_bytes()) {
-        return Ok(None);
-    }
-    let hashes = Arc::new(hashes);
-    shared.fetch.part_hashes.put(object, hashes.clone());
-    Ok(Some(hashes))
 }
 
 /// Reads a range of a file, and checks each part against its hash.

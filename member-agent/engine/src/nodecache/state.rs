@@ -2,13 +2,17 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use fluvial_base::cache::NodeUsage;
 use fluvial_transfer::BlockStore;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use super::blocking::blocking;
+use super::checksums::Checksums;
 use super::context::FetchContext;
 use super::orders::AccessOrders;
 use super::partial::Partials;
@@ -32,6 +36,19 @@ pub(super) struct Shared {
     /// Cache misses: opens of files whose fetch had not started.
     pub(super) misses: AtomicU64,
     pub(super) hits: AtomicU64,
+    /// The checksums of the files that were read last, by object.
+    pub(super) checksums: Cache<String, Arc<Checksums>, ByBlocks>,
+    pub(super) check_interval: Duration,
+}
+
+/// Weighs checksums by their approximate size in bytes.
+#[derive(Clone)]
+pub(super) struct ByBlocks;
+
+impl Weighter<String, Arc<Checksums>> for ByBlocks {
+    fn weight(&self, _: &String, checksums: &Arc<Checksums>) -> u64 {
+        256 + 4 * checksums.blocks.len() as u64
+    }
 }
 
 /// The handle of the background maintenance task.

@@ -5,7 +5,7 @@
 //! which is removed at startup.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,14 +13,17 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use fluvial_base::cache::MediumUsage;
+use tokio::sync::watch;
 
+use super::checksums::Checksums;
 use super::config::Tier;
+use super::index::checks::Use;
 use super::index::{DatasetTotals, Index, Object, Unfinished};
-use super::provenance::{Provenance, digest_of};
+use super::provenance::Provenance;
 use super::ranges::PathRanges;
-use crate::cached_file::OBJECTS;
 pub(super) use crate::cached_file::object_path;
-use crate::engine::EngineError;
+use crate::cached_file::{OBJECTS, mark_verified};
+use crate::engine::{DamageCounts, EngineError};
 
 pub(super) mod reservation;
 mod suspended;
@@ -50,6 +53,7 @@ pub(super) struct Store {
     /// The name prefix of partial files, unique to this process.
     run: String,
     names: AtomicU64,
+    pub damage: watch::Sender<DamageCounts>,
 }
 
 pub(super) struct Inner {
@@ -145,6 +149,11 @@ impl Store {
             }
         }
         index.forget(&gone)?;
+        for object in index.take_unmarked()? {
+            // A file that stays without the mark is verified when it is opened.
+            let _ =
+                fs::File::open(object_path(Path::new(&object.tier), &object.id)).and_then(|file| mark_verified(&file));
+        }
         let suspended = recover_suspended(&index, &tiers, &used)?;
         let mut promised = vec![0; used.len()];
         suspended.iter().for_each(|suspended| promised[suspended.tier] += suspended.file.bytes);
@@ -175,7 +184,14 @@ impl Store {
         };
         let started = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let run = format!("{:x}", started.as_nanos());
-        Ok(Arc::new(Self { tiers, index_directory, inner: Mutex::new(inner), run, names: AtomicU64::new(0) }))
+        Ok(Arc::new(Self {
+            tiers,
+            index_directory,
+            inner: Mutex::new(inner),
+            run,
+            names: AtomicU64::new(0),
+            damage: watch::Sender::default(),
+        }))
     }
 
     pub(super) fn index_directory(&self) -> &Path {
@@ -223,8 +239,8 @@ impl Store {
             // The object was evicted after the caller looked it up.
             _ if inner.index.tier_of(id)?.as_ref() != Some(&object.tier) => return Ok(None),
             lost => {
-                tracing::warn!(object = id, "cached file cannot be opened; it will be fetched again");
                 inner.index.forget(std::slice::from_ref(object))?;
+                self.report_damage(&inner, object, "it cannot be opened")?;
                 if let Some(tier) = tier {
                     inner.used[tier] = inner.used[tier].saturating_sub(object.bytes);
                 }
@@ -238,7 +254,7 @@ impl Store {
             }
         };
         let now = now();
-        if now - opened > OPEN_TIME_GRANULARITY {
+        if now.saturating_sub(opened) > OPEN_TIME_GRANULARITY {
             inner.index.opened(std::slice::from_ref(id), now)?;
         }
         Ok(Some((file, self.leased(&mut inner, id))))
@@ -252,6 +268,31 @@ impl Store {
     fn leased(self: &Arc<Self>, inner: &mut Inner, id: &str) -> Lease {
         *inner.open.entry(id.to_owned()).or_default() += 1;
         Lease { store: self.clone(), id: id.to_owned() }
+    }
+
+    /// Removes an object whose open file is damaged, unless the object has been removed or fetched again meanwhile.
+    pub(super) fn discard(&self, object: &Object, file: &fs::File, why: &str) -> Result<(), EngineError> {
+        let mut inner = self.lock();
+        let is_linked = file.metadata().map_or(true, |found| found.nlink() > 0);
+        if !is_linked || inner.index.tier_of(&object.id)?.as_ref() != Some(&object.tier) {
+            return Ok(());
+        }
+        inner.index.forget(std::slice::from_ref(object))?;
+        self.report_damage(&inner, object, why)?;
+        self.remove(&mut inner, std::slice::from_ref(object))
+    }
+
+    fn report_damage(&self, inner: &Inner, object: &Object, why: &str) -> Result<(), EngineError> {
+        for Use { uid, dataset, path } in inner.index.uses(&object.id)? {
+            tracing::warn!(
+                dataset,
+                path,
+                tier = object.tier,
+                "a cached file is damaged and will be fetched again: {why}"
+            );
+            self.damage.send_modify(|counts| *counts.entry(uid).or_default() += 1);
+        }
+        Ok(())
     }
 
     /// Deletes files that were removed from the index.
@@ -384,7 +425,7 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
         let file = tiers.iter().find(|tier| key(tier) == object.tier).map(|tier| object_path(&tier.dir, &object.id));
         let found = file.and_then(|file| fs::File::open(file).ok()).and_then(|file| {
             let long = file.metadata().is_ok_and(|found| found.len() == object.bytes);
-            long.then(|| digest_of(&file, object.bytes).ok()).flatten()
+            long.then(|| Checksums::of_file(&file, object.bytes).ok()).flatten().map(|found| found.digest)
         });
         if found == Some(digest) {
             right.push(object);

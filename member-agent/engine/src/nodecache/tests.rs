@@ -1,5 +1,7 @@
 //! The contract suite, and tests specific to the node cache: tiers and crash recovery.
 
+mod integrity;
+
 use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
@@ -38,12 +40,18 @@ fn open_among(
         blocks: blocks.clone(),
         peers,
         in_flight: InFlight::default(),
+        check_interval: CHECK_INTERVAL,
     };
     NodeCache::open(config).unwrap()
 }
 
 fn open(directory: &Path, blocks: &BlockStore, quota: u64) -> Arc<dyn Engine> {
     open_tiers(directory, blocks, &[("SSD", quota)])
+}
+
+fn overwrite(cached: &Path, contents: &[u8]) {
+    fs::set_permissions(cached, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+    fs::write(cached, contents).unwrap();
 }
 
 fn files_below(directory: &Path) -> Vec<PathBuf> {
@@ -129,7 +137,7 @@ async fn crash_leftovers_are_removed_and_corrupt_files_refetched() {
     fs::write(tier.join("unfinished/1a-7"), b"half").unwrap();
     let users_files = ["objects/ff/cat.jpg", "objects/notes", "unfinished/draft"].map(|name| tier.join(name));
     users_files.iter().for_each(|file| fs::write(file, b"not the cache's").unwrap());
-    fs::write(&kept[0], b"").unwrap();
+    overwrite(&kept[0], b"");
 
     let engine = bed.engine(1000);
     let report = engine.status("uid-set").await.unwrap().unwrap();
@@ -309,7 +317,7 @@ async fn a_corrupt_unsynced_file_is_detected_by_its_digest() {
     // No clean shutdown, as in a power failure.
     drop(engine);
     let kept = files_below(&bed.engine_directory().join("SSD/objects"));
-    fs::write(&kept[0], [0; 5]).unwrap();
+    overwrite(&kept[0], &[0; 5]);
 
     let engine = bed.engine(1000);
     let report = engine.status("uid-set").await.unwrap().unwrap();

@@ -52,6 +52,7 @@ pub(super) fn prepare(
 /// See [`crate::Engine::status`].
 pub(super) fn status(shared: &Shared, uid: &str) -> Result<Option<CacheReport>, EngineError> {
     let Some(mut main) = status_of(shared, uid)? else { return Ok(None) };
+    main.verification = shared.store.lock().index.verification(uid)?.map(Box::new);
     let keys = shared.store.lock().index.keys(uid)?;
     for key in keys.iter().skip(1) {
         main.versions.extend(status_of(shared, key)?.map(|other| CacheReport { nodes: Vec::new(), ..other }));
@@ -92,6 +93,7 @@ pub(super) fn evict(shared: &Shared, uid: &str) -> Result<(), EngineError> {
     pattern_prefetch::forget(shared, uid);
     let mut inner = shared.store.lock();
     inner.partial.retain(|key, _| key.split('@').next() != Some(uid));
+    inner.index.set_verification(uid, None)?;
     let dropped = inner.index.set_versions(uid, &[], &shared.blocks)?;
     shared.store.remove(&mut inner, &dropped)?;
     inner.discard_unused(&shared.store)

@@ -47,26 +47,38 @@ fn chunk_length(rest: &Range<u64>, size: u64) -> u64 {
     (if end + PART_BYTES > rest.end { rest.end } else { end }) - rest.start
 }
 
+type Read = AbortOnDropHandle<Result<Bytes, ReadError>>;
+
+/// Waits for a chunk that is being read.
+async fn finish(read: Read, reader: &Reader) -> Result<Bytes, ReadError> {
+    let Ok(Ok(data)) = tokio::time::timeout(CHUNK_TIMEOUT, read).await else {
+        let path = reader.path.as_str();
+        return Err(ReadError::unavailable(format!("read {path:?}: no data within {CHUNK_TIMEOUT:?}")));
+    };
+    data
+}
+
 /// The chunks of a range, in order. Dropping it cancels its reads.
 pub(super) struct Chunks {
     reader: Arc<Reader>,
     budget: Arc<Semaphore>,
     /// The length of the whole range. A short range is read in two halves, so that fetching and sending overlap.
     length: u64,
+    sent: u64,
     unstarted: Range<u64>,
-    started: VecDeque<AbortOnDropHandle<Result<Bytes, ReadError>>>,
+    started: VecDeque<Read>,
     check: Option<(Digest, Box<blake3::Hasher>)>,
 }
 
 impl Chunks {
     pub(super) fn new(reader: Reader, range: Range<u64>, budget: Arc<Semaphore>) -> Self {
-        let needs_check = range == (0..reader.file.size) && !reader.is_complete();
-        let digest = if needs_check { reader.file.digest } else { None };
+        let digest = if range == (0..reader.file.size) { reader.file.digest } else { None };
         let check = digest.map(|digest| (digest, Box::default()));
         Self {
             reader: Arc::new(reader),
             budget,
             length: range.end.saturating_sub(range.start),
+            sent: 0,
             unstarted: range,
             started: VecDeque::new(),
             check,
@@ -96,18 +108,23 @@ impl Chunks {
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         self.read_ahead();
         let Some(read) = self.started.pop_front() else { return Ok(None) };
-        let Ok(Ok(data)) = tokio::time::timeout(CHUNK_TIMEOUT, read).await else {
-            return Err(ReadError::unavailable(format!(
-                "read {:?}: no data within {CHUNK_TIMEOUT:?}",
-                self.reader.path.as_str()
-            )));
-        };
-        let data = data?;
-        if let Some((digest, hasher)) = &mut self.check {
+        let data = finish(read, &self.reader).await?;
+        let offset = self.sent;
+        self.sent += data.len() as u64;
+        // The cache checks its complete files itself. They are hashed here only from the first chunk that it lacked.
+        if let Some((digest, hasher)) = &mut self.check
+            && !self.reader.is_checked()
+        {
+            while hasher.count() < offset {
+                let earlier = hasher.count()..offset.min(hasher.count() + PART_BYTES);
+                let reader = self.reader.clone();
+                let read = fluvial_runtime::spawn(async move { reader.read(earlier).await });
+                hasher.update(&finish(AbortOnDropHandle::new(read), &self.reader).await?);
+            }
             hasher.update(&data);
-            let is_last = self.started.is_empty() && self.unstarted.is_empty();
-            if is_last && *digest != Digest::from_bytes(*hasher.finalize().as_bytes()) {
-                return Err(ReadError::changed(&self.reader.path));
+            if self.sent == self.length && *digest != Digest::from_bytes(*hasher.finalize().as_bytes()) {
+                self.reader.avoid_places();
+                return Err(ReadError::mismatch(&self.reader.path));
             }
         }
         Ok(Some(data))

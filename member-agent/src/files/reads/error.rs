@@ -32,6 +32,16 @@ impl ReadError {
         Self::Failed(Problem { reason: Reason::SourceChanged, message, retrying: false })
     }
 
+    /// The error for contents with the wrong digest.
+    pub(super) fn mismatch(path: &RelativePath) -> Self {
+        let message = format!(
+            "{:?} has changed at the source since the last scan, or a copy of it is damaged: run `fluvial dataset rescan` \
+             or `fluvial verify --repair`",
+            path.as_str()
+        );
+        Self::Failed(Problem { reason: Reason::SourceChanged, message, retrying: false })
+    }
+
     /// Whether a retry may succeed without intervention.
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::Failed(problem) if problem.retrying)

@@ -23,6 +23,7 @@ use fluvial_proto::v1::{CheckStorage, ReadFile};
 use fluvial_runtime::failover::{Health, PATIENCE, first_success};
 use fluvial_transfer::BlockStore;
 use fluvial_transfer::records::table_formats::metadata::is_hint;
+use futures::TryFutureExt as _;
 use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
@@ -60,6 +61,8 @@ pub struct Files {
     sources: Cache<blake3::Hash, Arc<Sources>>,
     /// The recent failures of each source or copy, by the hash of its endpoints.
     health: Cache<blake3::Hash, Arc<Health>>,
+    /// The places that have delivered wrong contents for a digest.
+    wrong_files: Cache<(blake3::Hash, Option<Digest>), ()>,
     cache_bytes: AtomicU64,
     peer_bytes: AtomicU64,
     source_bytes: AtomicU64,
@@ -77,6 +80,8 @@ pub(super) struct View {
 
 /// A source or copy that has the version.
 struct Place {
+    /// The hash of the endpoints.
+    key: blake3::Hash,
     endpoints: Vec<Endpoint>,
     /// The version, with the rules by which files are checked at this place. A copy's modification times are not
     /// checked.
@@ -95,6 +100,9 @@ pub(super) struct Reader {
     nodes: Option<Arc<Sharing>>,
     /// Whether this open has been counted in the dataset's usage. The first successful read counts it.
     is_counted: AtomicBool,
+    has_bypassed_cache: AtomicBool,
+    /// A bit for each of the view's places that has delivered a range.
+    used_places: AtomicU64,
 }
 
 fn parse<T: DeserializeOwned>(what: &str, json: &[u8]) -> Result<T, ReadError> {
@@ -122,6 +130,7 @@ impl Files {
             locations: LocationTables::new(),
             sources,
             health: Cache::new(KNOWN_PLACES),
+            wrong_files: Cache::new(KNOWN_PLACES),
             cache_bytes,
             peer_bytes,
             source_bytes,
@@ -166,7 +175,7 @@ impl Files {
     fn place(&self, endpoints: Vec<Endpoint>, version: DatasetVersion) -> Place {
         let key = blake3::hash(serde_json::json!(endpoints).to_string().as_bytes());
         let Ok(health) = self.health.get_or_insert_with(&key, || Ok::<_, Infallible>(Arc::default()));
-        Place { endpoints, version, health, sources: OnceCell::new() }
+        Place { key, endpoints, version, health, sources: OnceCell::new() }
     }
 
     async fn open_sources(
@@ -263,7 +272,8 @@ impl View {
             Some(CachedAt::Nodes(nodes)) => (None, Some(nodes)),
             None => (None, None),
         };
-        Reader { path, file, view: self.clone(), cached, nodes, is_counted: false.into() }
+        let (is_counted, has_bypassed_cache, used_places) = Default::default();
+        Reader { path, file, view: self.clone(), cached, nodes, is_counted, has_bypassed_cache, used_places }
     }
 
     /// The [location table](fluvial_engine::Engine::locations), if this machine caches the version and the local user
@@ -282,12 +292,20 @@ impl View {
         place.sources.get_or_try_init(open).await
     }
 
-    /// Reads a range from the first place that delivers it.
-    async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<Bytes, ReadError> {
-        let health: Vec<&Health> = self.places.iter().map(|place| &*place.health).collect();
-        let attempt = |at: usize| self.read_at(&self.places[at], path, file, range.clone());
-        let on_outage = |at: usize, error: Option<&ReadError>| {
-            let place = self.places[at].endpoints.first().map(|endpoint| endpoint.uri.to_string());
+    /// Reads a range from the first place that delivers it, and returns that place's index too.
+    async fn read(&self, path: &RelativePath, file: &File, range: Range<u64>) -> Result<(usize, Bytes), ReadError> {
+        let is_trusted = |at: &usize| !self.files.wrong_files.contains_key(&(self.places[*at].key, file.digest));
+        let mut order: Vec<usize> = (0..self.places.len()).filter(is_trusted).collect();
+        if order.is_empty() {
+            order.extend(0..self.places.len());
+        }
+        let health: Vec<&Health> = order.iter().map(|at| &*self.places[*at].health).collect();
+        let attempt = |rank: usize| {
+            let at = order[rank];
+            self.read_at(&self.places[at], path, file, range.clone()).map_ok(move |data| (at, data))
+        };
+        let on_outage = |rank: usize, error: Option<&ReadError>| {
+            let place = self.places[order[rank]].endpoints.first().map(|endpoint| endpoint.uri.to_string());
             let (dataset, error) = (&self.version.dataset.name, error.map(ToString::to_string));
             tracing::warn!(dataset, place, error, "a place failed or was late: reading from another");
         };
@@ -309,8 +327,10 @@ impl View {
         // If there are fallbacks, check a whole file's digest here. The check at the end of a download comes too late
         // to try another place.
         let digest = if length == file.size && self.places.len() > 1 { file.digest } else { None };
-        let is_right = data.len() as u64 == length && digest.is_none_or(|digest| digest == Digest::of(&data));
-        if is_right { Ok(data) } else { Err(ReadError::changed(path)) }
+        if data.len() as u64 != length {
+            return Err(ReadError::changed(path));
+        }
+        if digest.is_none_or(|digest| digest == Digest::of(&data)) { Ok(data) } else { Err(ReadError::mismatch(path)) }
     }
 
     /// See [`Sources::open_local`]. If that fails and there are fallbacks, this returns `None`, and the caller reads
@@ -339,9 +359,24 @@ impl Reader {
         self.cached.as_ref().map(|open| &open.contents)
     }
 
-    /// Whether the whole file is in this machine's cache, which means that it has been verified.
+    /// Whether the whole file is in this machine's cache.
     pub(super) fn is_complete(&self) -> bool {
         matches!(self.contents(), Some(Contents::Complete(_)))
+    }
+
+    /// Whether all bytes so far have come from a complete file of the cache, and so have been checked.
+    pub(super) fn is_checked(&self) -> bool {
+        self.is_complete() && !self.has_bypassed_cache.load(Ordering::Relaxed)
+    }
+
+    /// Makes later readers of this file avoid the places that have delivered it, because its digest was wrong.
+    pub(super) fn avoid_places(&self) {
+        let used = self.used_places.load(Ordering::Relaxed);
+        for (_, place) in self.view.places.iter().enumerate().filter(|(at, _)| used & 1 << at != 0) {
+            let (path, uri) = (self.path.as_str(), place.endpoints.first().map(|endpoint| endpoint.uri.to_string()));
+            tracing::warn!(path, place = uri, "a place has delivered a file with the wrong digest");
+            self.view.files.wrong_files.insert((place.key, self.file.digest), ());
+        }
     }
 
     /// Reads exactly this range. If a table's hint file has changed at the source, it is reported as missing, so that
@@ -362,10 +397,16 @@ impl Reader {
         let (view, length) = (&self.view, range.end - range.start);
         let (data, counter) = if let Some(data) = self.read_cache(range.start, length).await? {
             (data, &view.files.cache_bytes)
-        } else if let Some(data) = self.read_nodes(&range).await {
-            (data, &view.files.peer_bytes)
         } else {
-            (view.read(&self.path, &self.file, range).await?, &view.files.source_bytes)
+            self.has_bypassed_cache.store(true, Ordering::Relaxed);
+            match self.read_nodes(&range).await {
+                Some(data) => (data, &view.files.peer_bytes),
+                None => {
+                    let (at, data) = view.read(&self.path, &self.file, range).await?;
+                    self.used_places.fetch_or(1 << at, Ordering::Relaxed);
+                    (data, &view.files.source_bytes)
+                }
+            }
         };
         if data.len() as u64 != length {
             return Err(ReadError::changed(&self.path));
@@ -374,16 +415,18 @@ impl Reader {
         Ok(data)
     }
 
-    /// Reads a range from this machine's cache. `None` if there is no cache, the cache has no room, or its disk fails.
+    /// Reads a range from this machine's cache. `None` if there is no cache, the cache has no room, or its file is
+    /// damaged.
     async fn read_cache(&self, offset: u64, length: u64) -> Result<Option<Bytes>, ReadError> {
-        let file = match self.contents() {
-            Some(Contents::Complete(file)) => file.clone(),
-            Some(Contents::Filling(file, filling)) => match filling.fill(offset, length).await {
-                Ok(()) => file.clone(),
-                Err(EngineError::TierFailed { .. }) => return Ok(None),
-                Err(error) => return Err(error.into()),
-            },
-            Some(Contents::Uncached(_)) | None => return Ok(None),
+        if let Some(checked) = self.cached.as_ref().and_then(|open| open.checked.clone()) {
+            let read = fluvial_runtime::spawn_blocking(move || checked.read(offset, length)).await;
+            return Ok(read.ok().and_then(Result::ok));
+        }
+        let Some(Contents::Filling(file, filling)) = self.contents() else { return Ok(None) };
+        let file = match filling.fill(offset, length).await {
+            Ok(()) => file.clone(),
+            Err(EngineError::TierFailed { .. }) => return Ok(None),
+            Err(error) => return Err(error.into()),
         };
         let read = move || {
             let mut data = vec![0; usize::try_from(length).ok()?];

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_engine::CacheRequest;
 use fluvial_model::protocol::desired::{CacheWork, Work};
 use fluvial_model::protocol::report::{CachePhase, CacheReport, Report};
 use tokio::time::Instant;
@@ -66,7 +67,7 @@ impl CacheTasks {
         work: &CacheWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
-        let (request, mut others) = Box::pin(self.prepare_cache(generation, work, secrets)).await?;
+        let (request, others) = Box::pin(self.prepare_cache(generation, work, secrets)).await?;
         if let Some(kubernetes) = &self.core.env.kubernetes
             && work.served_by_fluid
         {
@@ -76,6 +77,9 @@ impl CacheTasks {
             return Box::pin(self.follow_engine_cache(id, generation, work, external, &request.paths)).await;
         }
         let uid = &work.dataset.uid;
+        if !work.verification.is_empty() {
+            self.engine.verify(uid, &work.verification).await?;
+        }
         if !self.core.env.caches {
             let mut held = self.cache_status(uid).await?.unwrap_or_default();
             for version in &mut held.versions {
@@ -86,10 +90,32 @@ impl CacheTasks {
             let phase = if work.on_demand { held.phase } else { CachePhase::Filling };
             return Ok(Report::Cache(CacheReport { phase, nodes: Vec::new(), ..held }));
         }
+        // A damaged file is removed from the cache, which then has to be filled again.
+        let mut damage = self.engine.damage();
+        loop {
+            let known = damage.borrow_and_update().get(uid).copied();
+            let damaged = async { damage.wait_for(|counts| counts.get(uid).copied() != known).await.is_ok() };
+            tokio::select! {
+                ended = Box::pin(self.fill(id, generation, work, &request, others.clone())) => return ended,
+                true = damaged => {}
+            }
+        }
+    }
+
+    /// Fills a cache, and returns only if that fails or the files do not fit.
+    async fn fill(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &CacheWork,
+        request: &CacheRequest,
+        mut others: Vec<CacheRequest>,
+    ) -> Result<Report, WorkError> {
+        let uid = &work.dataset.uid;
         let load = async {
             self.fill_versions(&mut others).await?;
             let _permit = self.load_permits.acquire().await.map_err(|_| WorkError::Cancelled)?;
-            self.engine.load(&request).await.map(|loaded| (loaded, others)).map_err(WorkError::from)
+            self.engine.load(request).await.map(|loaded| (loaded, others)).map_err(WorkError::from)
         };
         tokio::pin!(load);
         // After a failure, report progress only once more bytes are cached than before, so that the hub keeps showing
@@ -113,14 +139,16 @@ impl CacheTasks {
             }
         };
         let held = self.cache_status(uid).await?.unwrap_or_default();
-        let problem = lack_of_space(loaded);
-        // If the cache does not hold the whole dataset, reads and loads can still add to it, so keep monitoring it.
-        if problem.is_none() && (work.on_demand || !work.paths.is_empty() || !held.versions.is_empty()) {
-            self.core.publish(id, generation, Report::Cache(held.clone())).await?;
-            let follow = Box::pin(self.follow(id, generation, work, held));
-            return tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report);
+        if let Some(problem) = lack_of_space(loaded) {
+            return Ok(Report::Cache(CacheReport { problem: Some(problem), ..held }));
         }
-        Ok(Report::Cache(CacheReport { problem, ..held }))
+        self.core.publish(id, generation, Report::Cache(held.clone())).await?;
+        if !work.on_demand && work.paths.is_empty() && held.versions.is_empty() {
+            return std::future::pending().await;
+        }
+        // The cache does not hold the whole dataset, so reads and loads can still add to it.
+        let follow = Box::pin(self.follow(id, generation, work, held));
+        tokio::try_join!(follow, Box::pin(self.retry_versions(unfilled))).map(|(report, ())| report)
     }
 
     /// Whether the last report of this generation says that the cache has failed.

@@ -59,6 +59,9 @@ pub struct CacheLocationStatus {
     /// The PersistentVolumeClaims of the dataset and its placed versions that pods cannot mount.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub claim_problems: Vec<ClaimProblem>,
+    /// The result of the last `fluvial verify`, once it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<Box<fluvial_base::cache::CacheVerification>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
     #[serde(skip_serializing_if = "Option::is_none")]

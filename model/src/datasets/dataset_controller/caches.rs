@@ -402,6 +402,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
         relay: String::new(),
         versions: reported.versions.iter().map(|held| version_status(&cache_status(held, now))).collect(),
         claim_problems: Vec::new(),
+        verification: None,
         cached_bytes: reported.cached_bytes,
         total_bytes: reported.total_bytes,
         cached_files: reported.cached_files,

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
-use fluvial_base::manifest::Digest;
-
 use super::{Inner, Store, Suspended, UNFINISHED, failed, is_backing_off, key, now, object_path};
 use crate::engine::EngineError;
+use crate::nodecache::checksums::Checksums;
 use crate::nodecache::index::{DatasetTotals, Object, Unfinished};
 use crate::nodecache::provenance::Provenance;
 use crate::nodecache::store;
@@ -262,7 +261,7 @@ impl Reservation {
 
     /// Turns the finished file into an object, which takes over the reserved space. Does nothing if the object exists
     /// or is unreferenced.
-    pub(in crate::nodecache) fn keep(&mut self, digest: &Digest) -> Result<(), EngineError> {
+    pub(in crate::nodecache) fn keep(&mut self, checksums: &Checksums, tag: Option<&str>) -> Result<(), EngineError> {
         let (tier, id) = (&self.store.tiers[self.tier], &self.object);
         let mut inner = self.store.lock();
         if inner.index.tier_of(id)?.is_some() {
@@ -279,7 +278,7 @@ impl Reservation {
             return Err(self.mark_tier_failed("store cached file", &error));
         }
         let object = Object { id: id.clone(), tier: key(tier), bytes: self.bytes };
-        if inner.index.add(&object, digest, now())? {
+        if inner.index.add(&object, checksums, tag, now())? {
             inner.used[self.tier] += self.bytes;
             inner.promised[self.tier] = inner.promised[self.tier].saturating_sub(self.bytes);
             self.bytes = 0;

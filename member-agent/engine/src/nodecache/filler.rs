@@ -1,0 +1,58 @@
+//! A reader's handle to a partial file.
+//!
+//! A large file is verified only once it is complete, so a reader may have been given wrong bytes by then. Such a reader
+//! gets an error from its next fill, and the fill that reaches the end of the file waits for the verification.
+
+use std::any::Any;
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+
+use super::orders::AccessOrders;
+use super::partial::Partial;
+use crate::engine::{EngineError, Filling};
+
+pub(super) struct Filler {
+    pub(super) partial: Arc<Partial>,
+    /// The uid of the dataset in which the file was opened.
+    uid: String,
+    /// The access orders, which record this reader's reads.
+    orders: Arc<AccessOrders>,
+    /// How many downloads of the file had failed their verification when this reader got its first bytes.
+    served_after: OnceLock<u32>,
+}
+
+impl Filler {
+    pub(super) fn new(partial: Arc<Partial>, uid: &str, orders: Arc<AccessOrders>) -> Self {
+        Self { partial, uid: uid.to_owned(), orders, served_after: OnceLock::new() }
+    }
+}
+
+#[async_trait]
+impl Filling for Filler {
+    async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
+        let (partial, file) = (&self.partial, &self.partial.origin.file);
+        self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
+        loop {
+            let mismatches = partial.mismatches();
+            if self.served_after.get().is_some_and(|served_after| *served_after != mismatches) {
+                return Err(partial.origin.mismatch());
+            }
+            partial.fill_parallel(offset, length).await?;
+            if file.digest.is_some() && offset.saturating_add(length) >= file.bytes && !partial.has_missing_parts() {
+                partial.fill_all().await?;
+            }
+            if partial.mismatches() == mismatches && *self.served_after.get_or_init(|| mismatches) == mismatches {
+                return Ok(());
+            }
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.partial.is_complete()
+    }
+
+    fn as_any(&self) -> &dyn Any {
+        self
+    }
+}

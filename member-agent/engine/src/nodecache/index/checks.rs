@@ -1,0 +1,145 @@
+//! What the index knows about the contents of objects: their checksums, their version at the source, and when they were
+//! last checked.
+
+use fluvial_base::cache::CacheVerification;
+use fluvial_base::manifest::Digest;
+use rusqlite::{Connection, OptionalExtension as _, params};
+
+use super::super::checksums::Checksums;
+use super::{Index, Object, failed, object_of};
+use crate::engine::EngineError;
+
+/// Additions that releases without them can ignore. `checked` is 0 for the objects that such a release has cached.
+const COLUMNS: &str = "BEGIN;
+ALTER TABLE objects ADD COLUMN tag TEXT;
+ALTER TABLE objects ADD COLUMN checked INTEGER NOT NULL DEFAULT 0;
+COMMIT;";
+const TABLES: &str = "
+CREATE TABLE IF NOT EXISTS checksums(object TEXT PRIMARY KEY, blocks BLOB NOT NULL);
+CREATE TRIGGER IF NOT EXISTS forget_checksums AFTER DELETE ON objects
+  BEGIN DELETE FROM checksums WHERE object = old.id; END;
+CREATE TABLE IF NOT EXISTS verifications(uid TEXT PRIMARY KEY, body TEXT NOT NULL) WITHOUT ROWID;
+";
+
+pub(super) fn extend_schema(connection: &Connection) -> rusqlite::Result<()> {
+    if !connection.column_exists(None, "objects", "checked")? {
+        connection.execute_batch(COLUMNS)?;
+    }
+    connection.execute_batch(TABLES)
+}
+
+/// Which objects to check.
+#[derive(Clone)]
+pub(in super::super) enum Due {
+    /// Those that were last checked before this time, or in the future.
+    CheckedBefore { time: i64, now: i64 },
+    /// Those of the dataset with this uid.
+    OfDataset(String),
+}
+
+/// A file of a dataset that uses an object.
+pub(in super::super) struct Use {
+    pub uid: String,
+    pub dataset: String,
+    pub path: String,
+}
+
+impl Index {
+    pub(in super::super) fn checksums(&self, id: &str) -> Result<Option<Checksums>, EngineError> {
+        let sql = "SELECT digest, blocks FROM objects LEFT JOIN checksums ON object = id WHERE id = ?1";
+        let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.try_into()).optional();
+        let found: Option<(String, Option<Vec<u8>>)> = read().map_err(failed("look up checksums"))?;
+        Ok(found.map(|(digest, blocks)| Checksums {
+            // A digest that cannot be parsed becomes one that matches no file.
+            digest: digest.parse().unwrap_or_else(|_| Digest::of(digest.as_bytes())),
+            blocks: blocks.unwrap_or_default().as_chunks().0.iter().copied().map(u32::from_le_bytes).collect(),
+        }))
+    }
+
+    /// Stores the checksums of the blocks of an object, if it exists.
+    pub(in super::super) fn set_blocks(&self, id: &str, blocks: &[u32]) -> Result<(), EngineError> {
+        if blocks.is_empty() {
+            return Ok(());
+        }
+        let sql = "INSERT OR REPLACE INTO checksums(object, blocks) SELECT id, ?2 FROM objects WHERE id = ?1";
+        let bytes: Vec<u8> = blocks.iter().flat_map(|checksum| checksum.to_le_bytes()).collect();
+        self.connection.execute(sql, params![id, bytes]).map(drop).map_err(failed("record checksums"))
+    }
+
+    pub(in super::super) fn set_checked(&self, id: &str, now: i64) -> Result<(), EngineError> {
+        let sql = "UPDATE objects SET checked = ?2 WHERE id = ?1";
+        self.connection.execute(sql, params![id, now]).map(drop).map_err(failed("record a check"))
+    }
+
+    /// Returns the objects that an earlier release has cached, once.
+    pub(in super::super) fn take_unmarked(&self) -> Result<Vec<Object>, EngineError> {
+        self.rows("list objects", "UPDATE objects SET checked = 1 WHERE checked = 0 RETURNING id, tier, bytes")
+    }
+
+    /// Looks at `limit` objects after the id `after`. Returns the id of the last one, and those that are due.
+    pub(in super::super) fn due_for_check(
+        &self,
+        due: &Due,
+        after: &str,
+        limit: u32,
+    ) -> Result<Option<(String, Vec<Object>)>, EngineError> {
+        let sql = "SELECT id, tier, bytes, checked, ?3 IS NOT NULL AND EXISTS(SELECT 1 FROM uses
+                     WHERE object = id AND (uid = ?3 OR uid BETWEEN ?3 || '@' AND ?3 || 'A'))
+                   FROM objects WHERE id > ?1 ORDER BY id LIMIT ?2";
+        let uid = if let Due::OfDataset(uid) = due { Some(uid) } else { None };
+        let is_due = |row: &rusqlite::Row<'_>| match due {
+            Due::CheckedBefore { time, now } => row.get(3).map(|checked| !(*time..=*now + 60).contains(&checked)),
+            Due::OfDataset(_) => row.get(4),
+        };
+        let read = || -> rusqlite::Result<Vec<(Object, bool)>> {
+            let mut statement = self.connection.prepare_cached(sql)?;
+            statement.query_map(params![after, limit, uid], |row| Ok((object_of(row)?, is_due(row)?)))?.collect()
+        };
+        let page = read().map_err(failed("list objects to check"))?;
+        let last = page.last().map(|(object, _)| object.id.clone());
+        Ok(last.map(|last| (last, page.into_iter().filter_map(|(object, is_due)| is_due.then_some(object)).collect())))
+    }
+
+    /// For each dataset that uses an object, one of its files that does.
+    pub(in super::super) fn uses(&self, id: &str) -> Result<Vec<Use>, EngineError> {
+        let sql = "SELECT uid, name, min(path) FROM uses JOIN datasets USING (uid) WHERE object = ?1 GROUP BY uid";
+        let of_row = |row: &rusqlite::Row<'_>| {
+            let key: String = row.get(0)?;
+            let uid = key.split('@').next().unwrap_or_default().to_owned();
+            Ok(Use { uid, dataset: row.get(1)?, path: row.get(2)? })
+        };
+        let read = || -> rusqlite::Result<_> { self.connection.prepare(sql)?.query_map([id], of_row)?.collect() };
+        read().map_err(failed("look up files"))
+    }
+
+    /// The tag of an object at a source that has the same contents, if one is known.
+    pub(in super::super) fn tag_of(&self, id: &str) -> Result<Option<String>, EngineError> {
+        let sql = "SELECT tag FROM objects WHERE id = ?1";
+        let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.get(0)).optional();
+        Ok(read().map_err(failed("look up tag"))?.flatten())
+    }
+
+    pub(in super::super) fn set_tag(&self, id: &str, tag: &str) -> Result<(), EngineError> {
+        let sql = "UPDATE objects SET tag = ?2 WHERE id = ?1";
+        self.connection.execute(sql, [id, tag]).map(drop).map_err(failed("record tag"))
+    }
+
+    /// The result of a dataset's last verification.
+    pub(in super::super) fn verification(&self, uid: &str) -> Result<Option<CacheVerification>, EngineError> {
+        let sql = "SELECT body FROM verifications WHERE uid = ?1";
+        let read = || self.connection.prepare_cached(sql)?.query_row([uid], |row| row.get::<_, String>(0)).optional();
+        Ok(read().map_err(failed("look up verification"))?.and_then(|body| serde_json::from_str(&body).ok()))
+    }
+
+    pub(in super::super) fn set_verification(
+        &self,
+        uid: &str,
+        result: Option<&CacheVerification>,
+    ) -> Result<(), EngineError> {
+        let written = match result.map(|result| serde_json::json!(result).to_string()) {
+            Some(body) => self.connection.execute("INSERT OR REPLACE INTO verifications VALUES(?1, ?2)", [uid, &body]),
+            None => self.connection.execute("DELETE FROM verifications WHERE uid = ?1", [uid]),
+        };
+        written.map(drop).map_err(failed("record verification"))
+    }
+}

@@ -1,0 +1,205 @@
+//! Finds damage in complete files. A damaged file is removed, so that it is fetched again.
+//!
+//! There are three ways to find it. A read through the agent is checked against the checksums of its blocks. A file that
+//! something has written to is verified when it is opened. And all files are verified now and then, or on request, since
+//! the kernel and local programs read them without the agent.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_base::cache::CacheVerification;
+
+use super::blocking::blocking;
+use super::checksums::{BLOCK_BYTES, Checksums, Hasher};
+use super::index::Object;
+use super::index::checks::Due;
+use super::state::{Shared, with_index};
+use super::store::now;
+use crate::cached_file::{is_untouched, mark_verified};
+use crate::engine::{CheckedFile, EngineError};
+
+/// The background check reads at most this many bytes, and this many files, in a second.
+const BACKGROUND_BYTES_PER_SECOND: u32 = 16 << 20;
+const BACKGROUND_FILES_PER_SECOND: u32 = 200;
+/// The longest pause between two searches for files that are due.
+const MAX_PAUSE: Duration = Duration::from_mins(10);
+/// How much of a file is read between two chances to pause or to stop.
+const STEP_BYTES: u64 = 8 << 20;
+/// How many objects are looked at while the index is locked.
+const PAGE: u32 = 256;
+const OP: &str = "check cached files";
+
+/// An open, complete file.
+pub(super) struct OpenObject {
+    pub shared: Arc<Shared>,
+    pub object: Object,
+    pub file: Arc<File>,
+}
+
+impl OpenObject {
+    /// Whether the file may be handed to a reader. One that something has written to is verified first. Blocking.
+    pub fn is_usable(&self) -> Result<bool, EngineError> {
+        Ok(is_untouched(&self.file) || self.conclude(Checksums::of_file(&self.file, self.object.bytes))?.is_some())
+    }
+
+    /// Compares what reading the whole file has given with the index. Returns the checksums if the file is intact.
+    fn conclude(&self, found: io::Result<Checksums>) -> Result<Option<Arc<Checksums>>, EngineError> {
+        let Self { shared, object, file } = self;
+        let Some(recorded) = shared.store.lock().index.checksums(&object.id)? else { return Ok(None) };
+        let has_size = file.metadata().is_ok_and(|found| found.len() == object.bytes);
+        let found = match found {
+            Ok(found) if has_size && found.digest == recorded.digest => found,
+            found => return self.discard(found.err()).map(|()| None),
+        };
+        if !is_untouched(file) {
+            // If this fails, the next open verifies the file again.
+            let _ = mark_verified(file);
+        }
+        let inner = shared.store.lock();
+        if found != recorded {
+            inner.index.set_blocks(&object.id, &found.blocks)?;
+        }
+        inner.index.set_checked(&object.id, now())?;
+        Ok(Some(Arc::new(found)))
+    }
+
+    /// Removes the damaged file. `error` is set if it could not be read at all.
+    fn discard(&self, error: Option<io::Error>) -> Result<(), EngineError> {
+        let Self { shared, object, file } = self;
+        shared.checksums.remove(&object.id);
+        let why = error.map_or_else(|| "its contents have changed".to_owned(), |error| error.to_string());
+        shared.store.discard(object, file, &why)
+    }
+
+    /// The checksums that reads are compared with. `None` if the file is damaged or has been evicted.
+    fn checksums(&self) -> Result<Option<Arc<Checksums>>, EngineError> {
+        let Self { shared, object, file } = self;
+        if let Some(known) = shared.checksums.get(&object.id) {
+            return Ok(Some(known));
+        }
+        let recorded = shared.store.lock().index.checksums(&object.id)?;
+        let checksums = match recorded {
+            Some(it) if it.blocks.is_empty() && object.bytes > BLOCK_BYTES => {
+                self.conclude(Checksums::of_file(file, object.bytes))?
+            }
+            recorded => recorded.map(Arc::new),
+        };
+        Ok(checksums.inspect(|it| shared.checksums.insert(object.id.clone(), it.clone())))
+    }
+}
+
+impl CheckedFile for OpenObject {
+    fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
+        let damaged = || EngineError::Io {
+            op: "read",
+            file: format!("a cached file in {}", self.object.tier),
+            source: io::Error::new(io::ErrorKind::InvalidData, "it is damaged"),
+        };
+        let end = offset.saturating_add(length).min(self.object.bytes);
+        if end <= offset {
+            return Ok(Bytes::new());
+        }
+        let checksums = self.checksums()?.ok_or_else(damaged)?;
+        let start = offset / BLOCK_BYTES * BLOCK_BYTES;
+        let mut data = vec![0; (end.next_multiple_of(BLOCK_BYTES).min(self.object.bytes) - start) as usize];
+        match self.file.read_exact_at(&mut data, start) {
+            Ok(()) if checksums.matches(start, &data) => {
+                Ok(Bytes::from(data).slice((offset - start) as usize..(end - start) as usize))
+            }
+            read => self.discard(read.err()).and(Err(damaged())),
+        }
+    }
+}
+
+/// Verifies an object, and pauses after each step for as long as `pause` says for its bytes. Returns whether the object
+/// is intact, or `None` if it has been evicted.
+async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration) -> Result<Option<bool>, EngineError> {
+    let shared = shared.clone();
+    let open = move || {
+        let was_cached = shared.store.lock().index.tier_of(&object.id)?.is_some();
+        // An open time in the future keeps the check from counting as a use.
+        let opened = shared.store.open_object(&object, i64::MAX)?;
+        Ok((
+            opened.map(|(file, lease)| (Arc::new(OpenObject { shared, object, file: file.into() }), lease)),
+            was_cached,
+        ))
+    };
+    let (opened, was_cached) = blocking(OP, open).await?;
+    let Some((open, _lease)) = opened else { return Ok(was_cached.then_some(false)) };
+    let mut hasher = Box::<Hasher>::default();
+    let found = loop {
+        let (file, start) = (open.file.clone(), hasher.bytes_read());
+        let end = (start + STEP_BYTES).min(open.object.bytes);
+        let read;
+        (read, hasher) = blocking(OP, move || Ok((hasher.read_up_to(&file, end), hasher))).await?;
+        if !pause(end - start).is_zero() {
+            tokio::time::sleep(pause(end - start)).await;
+        }
+        if read.is_err() || end == open.object.bytes {
+            break read.map(|()| hasher.finish());
+        }
+    };
+    blocking(OP, move || Ok(Some(open.conclude(found)?.is_some()))).await
+}
+
+async fn page(shared: &Arc<Shared>, due: &Due, after: String) -> Result<Option<(String, Vec<Object>)>, EngineError> {
+    let due = due.clone();
+    with_index(shared, OP, move |inner| inner.index.due_for_check(&due, &after, PAGE)).await
+}
+
+/// See [`crate::Engine::verify`].
+pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Result<(), EngineError> {
+    let (due, own) = (Due::OfDataset(uid.to_owned()), uid.to_owned());
+    let last = with_index(shared, OP, move |inner| inner.index.verification(&own)).await?;
+    if last.is_some_and(|last| last.request == request) {
+        return Ok(());
+    }
+    let mut result = CacheVerification { request: request.to_owned(), ..CacheVerification::default() };
+    let mut after = String::new();
+    while let Some((last, objects)) = page(shared, &due, after).await? {
+        after = last;
+        for object in objects {
+            let (id, bytes) = (object.id.clone(), object.bytes);
+            let Some(is_intact) = check(shared, object, |_| Duration::ZERO).await? else { continue };
+            result.files += 1;
+            result.bytes += bytes;
+            if !is_intact {
+                let uses = with_index(shared, OP, move |inner| inner.index.uses(&id)).await?;
+                result.add_damaged(1, uses.into_iter().find(|used| used.uid == uid).map(|used| used.path));
+            }
+        }
+    }
+    let uid = uid.to_owned();
+    with_index(shared, OP, move |inner| inner.index.set_verification(&uid, Some(&result))).await
+}
+
+/// Verifies each file that has not been verified for `interval`, slowly and for as long as the cache exists.
+pub(super) async fn keep_checking(cache: Weak<Shared>, interval: Duration) {
+    loop {
+        tokio::time::sleep((interval / 10).clamp(Duration::from_secs(1), MAX_PAUSE)).await;
+        let Some(shared) = cache.upgrade() else { return };
+        if let Err(error) = check_due(&shared, interval).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot check the cached files");
+        }
+    }
+}
+
+async fn check_due(shared: &Arc<Shared>, interval: Duration) -> Result<(), EngineError> {
+    let pause = |bytes: u64| {
+        let for_bytes = Duration::from_secs(bytes) / BACKGROUND_BYTES_PER_SECOND;
+        for_bytes.max(Duration::from_secs(1) / BACKGROUND_FILES_PER_SECOND)
+    };
+    let mut after = String::new();
+    loop {
+        let due = Due::CheckedBefore { time: now().saturating_sub_unsigned(interval.as_secs()), now: now() };
+        let Some((last, objects)) = page(shared, &due, after).await? else { return Ok(()) };
+        after = last;
+        for object in objects {
+            check(shared, object, pause).await?;
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Finds a bucket's objects in the cache, for writable mounts, which show the bucket as it is now and not a version.
+//!
+//! Equal sizes and times prove nothing here, because programs set the times of what they write. A file counts as an
+//! object only if it was read from an object with the same tag, or if the tag is the MD5 of its contents.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+use md5::{Digest as _, Md5};
+
+use super::blocking::blocking;
+use super::config::PART_BYTES;
+use super::open::{OpenedObject, open_as, open_complete};
+use super::state::Shared;
+use crate::engine::{Contents, EngineError, OpenFile};
+
+/// See [`crate::Engine::open_object`].
+pub(super) async fn open(
+    shared: &Arc<Shared>,
+    uid: &str,
+    path: &RelativePath,
+    size: u64,
+    tag: &str,
+) -> Result<Option<OpenFile>, EngineError> {
+    let main = shared.fetch.mounts().get(uid).and_then(|versions| Some(versions.first()?.root));
+    let Some(root) = main else { return Ok(None) };
+    let OpenedObject { object, tag: source_tag, file } = open_as(shared, uid, root, path, true).await?;
+    let complete = match &file.contents {
+        _ if file.size != size => None,
+        Contents::Filling(..) if source_tag.as_deref() == Some(tag) => return Ok(Some(file)),
+        // The tag of a small file is known only once it has been read.
+        Contents::Filling(_, filling) if size <= PART_BYTES => {
+            filling.fill(0, size).await?;
+            open_complete(shared, uid, root, path).await?
+        }
+        Contents::Complete(_) => Some(file),
+        Contents::Filling(..) | Contents::Uncached(_) => None,
+    };
+    let Some(open) = complete else { return Ok(None) };
+    let (shared, tag) = (shared.clone(), tag.to_owned());
+    blocking("open", move || Ok(has_tag(&shared, &object, &open, &tag)?.then_some(open))).await
+}
+
+fn has_tag(shared: &Shared, object: &str, open: &OpenFile, tag: &str) -> Result<bool, EngineError> {
+    let known = shared.store.lock().index.tag_of(object)?;
+    let Contents::Complete(file) = &open.contents else { return Ok(false) };
+    if !could_be_md5(tag) || known.as_deref().is_some_and(could_be_md5) {
+        return Ok(known.as_deref() == Some(tag));
+    }
+    let failed = |source| EngineError::Io { op: "read", file: object.to_owned(), source };
+    let own = md5_tag(file, open.size).map_err(failed)?;
+    shared.store.lock().index.set_tag(object, &own)?;
+    Ok(own == tag)
+}
+
+/// A tag is an ETag and a size. The ETag of an object that was uploaded in parts ends with their number.
+fn could_be_md5(tag: &str) -> bool {
+    tag.rsplit_once('-').is_some_and(|(etag, _)| etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// The tag that a file gets when it is uploaded in one piece.
+fn md5_tag(file: &File, size: u64) -> io::Result<String> {
+    let (mut hasher, mut buffer) = (Md5::new(), vec![0; size.min(PART_BYTES) as usize]);
+    for offset in (0..size).step_by(PART_BYTES as usize) {
+        let part = &mut buffer[..(size - offset).min(PART_BYTES) as usize];
+        file.read_exact_at(part, offset)?;
+        hasher.update(part);
+    }
+    Ok(format!("{:032x}-{size}", u128::from_be_bytes(hasher.finalize().into())))
+}
