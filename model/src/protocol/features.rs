@@ -84,10 +84,14 @@ pub const WATCHES: &str = "watches";
 /// A cache's fields `owner` and `unreadable`. They are left empty for an agent without this feature.
 pub const VOLUME_OWNERS: &str = "volume-owners";
 
+/// A cache's field `verification`, which is left empty for an agent without this feature.
+pub const CACHE_VERIFICATION: &str = "cache-verification";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
     ARCHIVES,
+    CACHE_VERIFICATION,
     CLAIMS,
     DESCRIPTIONS,
     DIRECT_WRITES,

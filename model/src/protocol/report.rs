@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use fluvial_base::cache::{CachePhase, CacheReport, ClaimStates, Reach, VolumeWriters};
+pub use fluvial_base::cache::{CachePhase, CacheReport, CacheVerification, ClaimStates, Reach, VolumeWriters};
 use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};

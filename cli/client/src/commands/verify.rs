@@ -1,4 +1,6 @@
-//! `fluvial verify`: compares copies with their records, or two locations with each other.
+//! `fluvial verify`: compares copies and caches with their records, or two locations with each other.
+
+mod caches;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::builder::Resettable;
 use clap::{Args, Id};
 use fluvial_base::file_report::FileReason;
-use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::kinds::{DataMigrateSpec, Dataset, MigrateMode};
 use fluvial_kinds::locations::Comparison;
 use kube::Client;
 use serde_json::json;
@@ -17,7 +19,7 @@ use super::places::{self, AccessArgs, FilterArgs};
 use super::{migrate, report};
 use crate::kinds::in_path;
 use crate::location::is_location;
-use crate::{client, output};
+use crate::{client, objects, output};
 
 const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
 
@@ -31,7 +33,7 @@ pub struct Verify {
     /// Read both locations, and exit with 1 unless this one has every file of the first. They need not have been synced.
     #[arg(conflicts_with_all = ["storage", "repair", "take_over", "old_source", "no_wait", "schedule", "name", "priority"])]
     target: Option<String>,
-    /// Only the copies in this Storage.
+    /// Only the copies in this Storage, and no caches.
     #[arg(long)]
     storage: Option<String>,
     /// Write missing and damaged files again, from another copy or the source.
@@ -46,7 +48,7 @@ pub struct Verify {
     /// Read every file of the old source, even if its size, time and ETag are unchanged.
     #[arg(long, requires = "old_source")]
     read_source: bool,
-    /// Return at once. By default it waits, and exits with 1 if a copy differs.
+    /// Return at once. By default it waits, and exits with 1 if a copy or a cache differs.
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
     #[command(flatten)]
@@ -87,8 +89,7 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     let start = &StartArgs { wait: !no_wait && !schedule.is_set(), ..start.clone() };
     if !arguments.has_locations() {
         ensure!(access.is_empty(), "options are for folders and URIs: a dataset and its Storages have their own");
-        let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
-        return Box::pin(migrate::start(kubeconfig, spec, schedule, start)).await;
+        return Box::pin(verify_dataset(&client::connect(kubeconfig).await?, &arguments, start)).await;
     }
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", start.namespace.of(&client))?;
@@ -101,6 +102,35 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
         places::send(&client, namespace, &request).await?.sync.context("the hub has created no verification")?;
     operation::trace_creation(&stored);
     Box::pin(migrate::report(&client, &migrate::Created::new(stored)?, start)).await
+}
+
+async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) -> Result<()> {
+    let Verify { dataset, storage, repair, take_over, old_source, schedule, .. } = arguments;
+    let namespace = in_path("namespace", start.namespace.of(client))?;
+    let is_only_for_copies = storage.is_some() || *take_over || *old_source || schedule.is_set();
+    let caches = if is_only_for_copies { None } else { caches::request(client, namespace, dataset).await? };
+    let has_only_caches = match &caches {
+        Some(_) => {
+            objects::require::<Dataset>(client, namespace, dataset).await?.status.is_none_or(|it| it.homes.is_empty())
+        }
+        None => false,
+    };
+    let copies = async {
+        let spec = arguments.apply(migrate::spec(dataset, storage.as_deref(), None, MigrateMode::Verify));
+        migrate::report(client, &migrate::create(client, spec, schedule, start).await?, start).await
+    };
+    let copies = if has_only_caches { Ok(()) } else { Box::pin(copies).await };
+    let Some(caches) = caches else { return copies };
+    let aside = |line: &str| {
+        eprintln!("{line}");
+        Ok(())
+    };
+    let print: fn(&str) -> Result<()> = if start.output == output::Form::Table { output::print } else { aside };
+    if !start.wait {
+        return copies
+            .and(aside("the caches are being verified: `fluvial get cachelocations -o yaml` will show the results"));
+    }
+    copies.and(Box::pin(caches.report(client, start.timeout.unwrap_or(COMPARISON_TIMEOUT), *repair, print)).await)
 }
 
 async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()> {

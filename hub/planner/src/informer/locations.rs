@@ -88,7 +88,8 @@ impl Locations {
         let reported = status.map(|s| {
             let counts = (s.cached_bytes, s.total_bytes, s.cached_files, s.total_files);
             let texts = (&s.route, &s.relay, &s.message);
-            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, &s.claim_problems, texts)
+            let results = (&s.claim_problems, &s.verification);
+            (&s.engine, &s.phase, &s.paths, counts, &s.nodes, &s.root, &s.versions, results, texts)
         });
         self.fingerprints.hash_one(reported)
     }

@@ -22,12 +22,14 @@ use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Placement};
 use crate::owner::Owner;
 use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
 use crate::protocol::features;
-use crate::protocol::report::{CachePhase, CacheReport, Report};
+use crate::protocol::report::{CachePhase, CacheReport, CacheVerification, Report, StoredReport};
 use crate::registration;
 use crate::routing::route;
 
 /// The phase of a cache until its agent has reported.
 const PENDING: &str = "Pending";
+/// A longer request for a verification is ignored, because every report would repeat it.
+const MAX_REQUEST_BYTES: usize = 128;
 
 /// What a cluster's cache should hold.
 #[derive(Default)]
@@ -106,6 +108,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
             status.message = format!("pods can read the dataset, but not write: {}", work.read_only_reason);
         }
         status.versions.extend(desired.refused);
+        status.verification = verification(inputs, &cluster, work.as_ref()).map(Box::new);
         let meta = &dataset.metadata;
         let spec = CacheLocationSpec { dataset: meta.name.clone(), cluster: cluster.clone() };
         let location = CacheLocation::new(&meta.namespace, &format!("{}.{cluster}", meta.name), spec);
@@ -139,8 +142,9 @@ fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTre
     for engine in &next.status.engines {
         desired.entry(engine.cluster.clone()).or_default().follows = true;
     }
-    // Writable mounts read directly from the source and need no cache.
-    for mount in mountable::live(inputs).filter(|mount| !writes::wants_to_write(inputs, mount)) {
+    // A writable mount reads folders directly, but the unchanged objects of buckets from the cache.
+    let has_only_buckets = writes::has_only_buckets(inputs.dataset);
+    for mount in mountable::live(inputs).filter(|mount| has_only_buckets || !writes::wants_to_write(inputs, mount)) {
         let cache = desired.entry(mount.spec.cluster.clone());
         match pins.mounts.get(mount.metadata.name.as_str()) {
             None => cache.or_default().follows = true,
@@ -299,6 +303,10 @@ fn cache_work(
     let unreadable = next.status.report.as_ref().filter(|report| shows_owners && own && report.failed > 0);
     CacheWork {
         dataset: key(inputs.dataset),
+        verification: requested_verification(inputs)
+            .filter(|_| can_verify(inputs, cluster))
+            .cloned()
+            .unwrap_or_default(),
         versions,
         on_demand: paths.is_none(),
         paths: paths.unwrap_or_default(),
@@ -318,6 +326,37 @@ fn cache_work(
         hold: hold.map(|hold| hold.id.clone()),
         ..main
     }
+}
+
+fn requested_verification<'a>(inputs: &Inputs<'a>) -> Option<&'a String> {
+    let request = inputs.dataset.metadata.annotations.get(annotations::VERIFY_CACHES_REQUESTED)?;
+    (1..=MAX_REQUEST_BYTES).contains(&request.len()).then_some(request)
+}
+
+fn can_verify(inputs: &Inputs<'_>, cluster: &str) -> bool {
+    inputs.clusters.get(cluster).is_some_and(|known| features::supports(known, features::CACHE_VERIFICATION))
+}
+
+/// The answer of a cluster's cache to the last request for a verification. `None` while it is still to come.
+fn verification(inputs: &Inputs<'_>, cluster: &str, work: Option<&CacheWork>) -> Option<CacheVerification> {
+    let request = requested_verification(inputs)?;
+    let reported = match work.and_then(|work| inputs.reports.get(&(cluster.to_owned(), work.dataset.cache_id()))) {
+        Some(StoredReport { report: Report::Cache(reported), .. }) => Some(reported),
+        _ => None,
+    };
+    if let Some(result) = reported.and_then(|it| it.verification.as_deref()).filter(|it| it.request == *request) {
+        return Some(result.clone());
+    }
+    let skipped = match work {
+        None => "it has no assignment",
+        Some(work) if work.external.is_some() || work.served_by_fluid => "an external engine keeps it",
+        Some(_) if inputs.clusters.get(cluster).is_none_or(|it| it.state() != ClusterState::Ready) => {
+            "its cluster is not Ready"
+        }
+        Some(_) if !can_verify(inputs, cluster) => "its agent is too old",
+        Some(_) => return None,
+    };
+    Some(CacheVerification { request: request.clone(), skipped: skipped.to_owned(), ..CacheVerification::default() })
 }
 
 /// The dataset's `owner`, if it has a valid user id or group id. A missing id defaults to that of root.

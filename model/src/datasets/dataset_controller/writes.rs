@@ -55,6 +55,12 @@ pub(super) fn wants_to_write(inputs: &Inputs<'_>, mount: &DatasetMount) -> bool 
         && access(&inputs.dataset.spec.access_modes) != WriteAccess::None
 }
 
+/// Whether all of a dataset's sources are buckets that a mount can write to.
+pub(super) fn has_only_buckets(dataset: &Dataset) -> bool {
+    let is_bucket = |uri: Uri| uri.takes_mount_writes() && !uri.is_local();
+    !dataset.sources().is_empty() && dataset.sources().iter().all(|it| Uri::parse(&it.mount_point).is_ok_and(is_bucket))
+}
+
 /// Why a mount is read-only, if it is. `engine` is the external engine that serves the dataset in the mount's cluster.
 pub(super) fn read_only_reason(
     inputs: &Inputs<'_>,

@@ -12,6 +12,8 @@ use crate::meta::ObjectMeta;
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
 /// A new value of this Dataset annotation empties the caches of its external engines.
 pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
+/// A new value of this Dataset annotation makes its caches verify their files.
+pub const VERIFY_CACHES_REQUESTED: &str = "fluvial.io/verify-caches-requested";
 /// The annotation with the interval for periodic scans, such as `10m` or `1h 30m`.
 pub const EVERY: &str = "fluvial.io/rescan-every";
 /// The annotation that lists the clusters which can see the dataset's folders, separated by commas. Without it, a
