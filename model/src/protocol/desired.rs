@@ -252,6 +252,9 @@ pub struct MountWork {
     /// The mode of a read-only mount's top directory, unless it is the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_mode: Option<u32>,
+    /// The owner of the entries that have none of their own, unless it is the agent's user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
     /// The features that the cache of this version needs. An agent without them keeps the mount as it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cache_features: Vec<String>,

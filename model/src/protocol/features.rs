@@ -87,6 +87,9 @@ pub const VOLUME_OWNERS: &str = "volume-owners";
 /// A cache's field `verification`, which is left empty for an agent without this feature.
 pub const CACHE_VERIFICATION: &str = "cache-verification";
 
+/// A mount's field `owner`.
+pub const MOUNT_OWNERS: &str = "mount-owners";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
@@ -104,6 +107,7 @@ const SUPPORTED: &[&str] = &[
     HEALTH_CHECKS,
     HUB_RELAY,
     MIRROR_RULES,
+    MOUNT_OWNERS,
     NESTED_SOURCES,
     READ_FALLBACKS,
     RELAYED_CACHES,
@@ -131,6 +135,7 @@ pub fn needed(work: &Work) -> Vec<String> {
     features.extend(work.endpoints().chain(relayed).filter_map(of_scheme).map(str::to_owned));
     if let Work::Mount(mount) = work.underlying() {
         features.extend(mount.cache_features.iter().cloned());
+        features.extend(mount.owner.map(|_| MOUNT_OWNERS.to_owned()));
         features.extend(mount.pinned.then(|| VERSIONS.to_owned()));
     }
     if let Work::Cache(cache) = work

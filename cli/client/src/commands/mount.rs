@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use fluvial_base::manifest::Digest;
+use fluvial_base::owner::Owner;
 use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{
@@ -18,6 +19,7 @@ use fluvial_mount::machine;
 use fluvial_mount::placeholder::is_placeholder;
 use http::Method;
 use kube::Client;
+use nix::unistd::{AccessFlags, Group, Uid, User, access};
 use tokio::time::Instant;
 
 use super::dataset::{name_and_version, scanned};
@@ -53,6 +55,9 @@ pub struct Mount {
     /// Mount read-only even if the dataset is writable.
     #[arg(long)]
     read_only: bool,
+    /// Who owns the files, by name or id. In writable folders, they keep their own owners. Default: the agent's user.
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = owner)]
+    owner: Option<Owner>,
     #[command(flatten)]
     namespace: Namespace,
     /// Return once it is mounted. Otherwise the command waits, and unmounts on SIGINT or SIGTERM.
@@ -76,6 +81,21 @@ pub struct Unmount {
     /// How long to wait until it is gone, and then for that version.
     #[arg(long, default_value = "1m", value_parser = duration)]
     timeout: Duration,
+}
+
+/// Parses `USER[:GROUP]` with this machine's accounts. The group defaults to the user's own.
+fn owner(text: &str) -> Result<Owner, String> {
+    let (user, group) = text.split_once(':').unwrap_or((text, ""));
+    let number = |text: &str| text.parse().ok().filter(|id| *id != u32::MAX);
+    let account =
+        number(user).map_or_else(|| User::from_name(user), |uid| User::from_uid(Uid::from_raw(uid))).ok().flatten();
+    let uid = number(user).or(account.as_ref().map(|account| account.uid.as_raw()));
+    let uid = uid.ok_or_else(|| format!("this machine has no user {user:?}: give a name, or ids as in 1000:1000"))?;
+    if group.is_empty() {
+        return Ok(Owner { uid, gid: account.map_or(uid, |account| account.gid.as_raw()) });
+    }
+    let gid = number(group).or_else(|| Some(Group::from_name(group).ok()??.gid.as_raw()));
+    Ok(Owner { uid, gid: gid.ok_or_else(|| format!("this machine has no group {group:?}"))? })
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
@@ -112,6 +132,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         directory: shown.to_owned(),
         node: arguments.node.unwrap_or_default(),
         read_only: arguments.read_only || version.is_some(),
+        owner: arguments.owner,
     };
     let name = name_of(&spec);
     let is_forced_read_only = match create(&client, &namespace, &name, &spec).await {
@@ -142,6 +163,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
         eprintln!("it is read-only: you are not allowed to write to this dataset");
     } else if !spec.read_only && !status.read_only_reason.is_empty() {
         eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
+    }
+    if status.mode == "read-write" && access(&directory, AccessFlags::W_OK) == Err(nix::errno::Errno::EACCES) {
+        let uid = nix::unistd::getuid();
+        eprintln!("you may not write to its top directory; to own the files of a bucket, mount it with --owner {uid}");
     }
     if arguments.detach {
         return Ok(());

@@ -92,12 +92,14 @@ impl MountTasks {
                 _ => MountContent::Version(ShownVersion {
                     root,
                     top_mode: if for_job { None } else { work.top_mode },
-                    owner: None,
+                    owner: work.owner,
                 }),
             }
         } else {
             let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
-            targets.iter_mut().for_each(|target| target.hold.clone_from(&work.hold));
+            for target in &mut targets {
+                (target.hold, target.owner) = (work.hold.clone(), work.owner);
+            }
             // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
             let has_owners = work.write_targets.iter().any(|target| target.uri.is_folder());
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;

@@ -1,6 +1,7 @@
 //! ①⑥ DatasetMount: a dataset as a directory of a member's machine.
 
 use fluvial_base::old_messages;
+use fluvial_base::owner::Owner;
 use fluvial_base::reason::Reason;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,10 @@ pub struct DatasetMountSpec {
     /// writable, and writes go to its sources.
     #[serde(rename = "readOnly", skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// The user and group that own all files of a read-only mount, or of the buckets of a writable one. Defaults to the
+    /// agent's. Files in writable folders keep their own owners.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Owner>,
 }
 
 /// The phase of a mount.

@@ -78,6 +78,10 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
             _ if let Some(targets) = targets => match targets {
                 Err(Refusal::Waits(message)) => waits(message),
                 Err(Refusal::Fails(message) | Refusal::NoVersion(_, message)) => fails(message),
+                Ok(targets) if mount.spec.owner.is_some() && targets.endpoints.iter().all(has_owners) => fails(
+                    "an owner applies only to buckets and to read-only mounts of the native cache; in a folder, use chown"
+                        .to_owned(),
+                ),
                 Ok(targets) => {
                     let work = Work::Mount(with_targets(inputs, next, mount, targets, engine.is_some()));
                     assign(inputs, next, mount, work, &mut status)
@@ -97,6 +101,10 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
         (status.phase, status.message) = current;
         next.mounts.insert(mount.metadata.name.clone(), status);
     }
+}
+
+fn has_owners(target: &Endpoint) -> bool {
+    target.uri.is_folder() || target.uri.is_engine()
 }
 
 /// The phase and message of a mount, given those that it has `reported`. A new mount counts as mounted only once its
@@ -132,6 +140,7 @@ fn with_targets(
         write_targets: targets.endpoints,
         read_only_paths: targets.read_only_paths,
         pinned: false,
+        owner: mount.spec.owner,
         top_mode: None,
         folder_access: Default::default(),
         cache_features: Vec::new(),
@@ -150,6 +159,7 @@ fn read_only(inputs: &Inputs<'_>, next: &Plan, mount: &DatasetMount, root: &str,
         write_targets: Vec::new(),
         read_only_paths: Vec::new(),
         pinned: false,
+        owner: mount.spec.owner,
         top_mode: next.status.top_mode,
         folder_access: Default::default(),
         cache_features: features::needed_to_read(sources),
@@ -192,6 +202,7 @@ pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary
         write_targets: Vec::new(),
         read_only_paths: Vec::new(),
         pinned: false,
+        owner: mount.spec.owner,
         top_mode: None,
         folder_access: boundary.folder_access(&mount.spec.cluster),
         cache_features: Vec::new(),
