@@ -74,6 +74,7 @@ mod tokens;
 mod tree;
 mod upload;
 mod versions;
+mod wrong_files;
 
 use axum::Router;
 use axum::routing::{MethodRouter, delete, get, post, put};

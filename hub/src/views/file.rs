@@ -22,7 +22,7 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::ask::Question;
 use fluvial_raft::Consistency;
 use fluvial_runtime::failover::{Health, first_success};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde_json::json;
 use thiserror::Error;
@@ -59,8 +59,11 @@ enum FileError {
     Short { read: u64, size: u64 },
     #[error("the agent sent more bytes than it was asked for")]
     Long,
-    #[error("the source was changed: its bytes do not match this version")]
-    Changed,
+    #[error(
+        "its bytes in {0} do not match this version: the source was changed (run `fluvial dataset rescan`), or a copy \
+         is damaged (run `fluvial verify --repair`)"
+    )]
+    Changed(String),
 }
 
 impl FileError {
@@ -68,7 +71,7 @@ impl FileError {
     fn is_change(&self) -> bool {
         match self {
             Self::Agent(AgentRequestError::Problem { problem, .. }) => problem.reason == Reason::SourceChanged,
-            Self::Short { .. } | Self::Changed => true,
+            Self::Short { .. } | Self::Changed(_) => true,
             Self::Agent(_) | Self::Hub(_) | Self::Long => false,
         }
     }
@@ -101,6 +104,8 @@ struct Reading {
     /// Set if the range is a whole file whose digest is known.
     digest: Option<Digest>,
     hasher: blake3::Hasher,
+    /// The indexes of the suppliers that have delivered chunks.
+    used: BTreeSet<usize>,
 }
 
 /// `GET` and `HEAD file`. The headers come from the manifest, so an agent is asked only if the response has a body.
@@ -163,10 +168,21 @@ async fn body(
     if sources.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
     }
+    let others = file.digest.map_or_else(|| sources.clone(), |digest| state.wrong_files.others(digest, &sources));
+    let error = FileError::Changed(names(sources.iter().filter(|source| !others.contains(source))));
+    let mismatch = ApiError::SourceChanged { message: format!("file \"{}\": {error}", path.as_str()) };
+    if others.is_empty() {
+        return Err(mismatch);
+    }
     let permit = Permit::of(&state.objects, dataset).await?;
+    let mut candidates = candidates(&state.objects, dataset, &permit, root, client).await?;
+    let has_others = others.len() < sources.len() && candidates.iter().any(|it| others.contains(&it.source));
+    if has_others {
+        candidates.retain(|candidate| others.contains(&candidate.source));
+    }
+    let sources = if has_others { others } else { sources };
     let (mut suppliers, mut clusters) = (Vec::new(), BTreeSet::new());
-    for Candidate { cluster, source, is_lent, .. } in candidates(&state.objects, dataset, &permit, root, client).await?
-    {
+    for Candidate { cluster, source, is_lent, .. } in candidates {
         // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
         // supplier, so that the client is told why the read is refused.
         if !is_lent && !suppliers.is_empty() {
@@ -192,9 +208,17 @@ async fn body(
         continued: false,
         digest,
         hasher: blake3::Hasher::new(),
+        used: BTreeSet::new(),
     });
     // Read the first chunk before responding, so that a failure gets a proper error status.
-    let first = reading.chunk().await?;
+    let first = match reading.chunk().await {
+        // The remaining sources do not have the file, so the damaged ones are the cause.
+        Err(ApiError::SourceChanged { .. }) if has_others => {
+            file.digest.into_iter().for_each(|digest| state.wrong_files.forget(digest));
+            return Err(mismatch);
+        }
+        first => first?,
+    };
     let rest = futures::stream::try_unfold(reading, |mut reading| async move {
         if reading.left.is_empty() {
             return Ok(None);
@@ -205,19 +229,26 @@ async fn body(
     Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)))
 }
 
+fn names<'a>(sources: impl Iterator<Item = &'a Source>) -> String {
+    Vec::from_iter(sources.map(|source| source.what.as_str()).collect::<BTreeSet<_>>()).join(" and ")
+}
+
 impl Reading {
     /// Reads the next chunk, which is never empty.
     async fn chunk(&mut self) -> Result<Bytes, ApiError> {
         let this = &*self;
         let health: Vec<&Health> = this.suppliers.iter().map(|supplier| &supplier.health).collect();
-        let read = first_success(&health, |at| this.chunk_from(&this.suppliers[at]), |_, _| {}).await;
-        let data = read.map_err(|errors| this.failure(errors))?;
+        let attempt = |at: usize| this.chunk_from(&this.suppliers[at]).map_ok(move |data| (at, data));
+        let (at, data) = first_success(&health, attempt, |_, _| {}).await.map_err(|errors| this.failure(errors))?;
+        self.used.insert(at);
         self.continued = true;
         self.left.start += data.len() as u64;
         if let Some(digest) = self.digest {
             self.hasher.update(&data);
             if self.left.is_empty() && digest != Digest::from_bytes(*self.hasher.finalize().as_bytes()) {
-                return Err(ApiError::SourceChanged { message: self.describe(&FileError::Changed) });
+                let used = self.used.iter().map(|at| &self.suppliers[*at].source);
+                used.clone().for_each(|source| self.state.wrong_files.add(digest, source));
+                return Err(ApiError::SourceChanged { message: self.describe(&FileError::Changed(names(used))) });
             }
         }
         Ok(data)
@@ -237,7 +268,7 @@ impl Reading {
         }
         // If the file fits into one chunk, check its digest here, so that another source is tried after a mismatch.
         if data.len() as u64 == self.size && self.digest.is_some_and(|digest| digest != Digest::of(&data)) {
-            return Err(FileError::Changed);
+            return Err(FileError::Changed(supplier.source.what.clone()));
         }
         Ok(data)
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::sync::Semaphore;
 
+use super::wrong_files::WrongFiles;
 use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
 use crate::catalog::QueryEngine;
@@ -42,6 +43,7 @@ pub struct ViewsState {
     pub(super) exports: Arc<Semaphore>,
     /// Held while a command on locations is planned and stored.
     pub(super) locations: Arc<tokio::sync::Mutex<()>>,
+    pub(super) wrong_files: Arc<WrongFiles>,
 }
 
 impl ViewsState {
@@ -70,6 +72,7 @@ impl ViewsState {
             permits: Arc::new(Semaphore::new(MAX_TREES)),
             exports: Arc::new(Semaphore::new(1)),
             locations: Arc::default(),
+            wrong_files: Arc::default(),
         }
     }
 }

@@ -212,12 +212,18 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
     query.extend(reference.map(|root| ("root", root)));
     let url = client::with_query(&format!("{}/file", path(arguments.namespace.of(client), name)?), query);
     let mut body = open(client, &url).await?;
-    while let Some(chunk) =
-        chunk(&mut body, &url).await.with_context(|| format!("{file}: the response was interrupted"))?
-    {
-        output::write(&chunk)?;
+    loop {
+        match chunk(&mut body, &url).await {
+            Ok(Some(chunk)) => output::write(&chunk)?,
+            Ok(None) => return Ok(()),
+            Err(error) => {
+                let interrupted = format!("{file}: the response was interrupted, and what was printed may be wrong");
+                // A response that has begun cannot carry an error, but the next one does.
+                open(client, &url).await.context(interrupted.clone())?;
+                return Err(error).context(format!("{interrupted}; run the command again, which tries another copy"));
+            }
+        }
     }
-    Ok(())
 }
 
 pub(super) async fn open(client: &Client, url: &str) -> Result<Body, Failure> {

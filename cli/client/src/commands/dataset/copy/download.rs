@@ -20,6 +20,8 @@ use crate::lines::chunk;
 
 /// Files fetched at once. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
+/// How often the download of a file may begin.
+const MAX_ATTEMPTS: u32 = 4;
 /// The maximum number of symbolic links that are followed in one path, as in Linux.
 const MAX_LINKS: usize = 40;
 /// The extended attribute of a directory that was created as the copy of a whole dataset. Its value is the dataset's API path.
@@ -234,6 +236,30 @@ impl<'a> Download<'a> {
         }
     }
 
+    /// Downloads a file, and returns its length. The hub breaks off a download with the wrong digest. It then serves the
+    /// next attempt from another copy, or refuses it with the cause.
+    async fn fetch(&self, url: &str, file: &fs::File) -> Result<u64> {
+        let mut attempts = 1;
+        loop {
+            let (mut body, mut length) = (open(self.client, url).await?, 0);
+            let error = loop {
+                match chunk(&mut body, url).await {
+                    Ok(Some(data)) => {
+                        write_sparse(file, length, &data)?;
+                        length += data.len() as u64;
+                    }
+                    Ok(None) => return Ok(length),
+                    Err(error) => break error,
+                }
+            };
+            if attempts == MAX_ATTEMPTS {
+                return Err(error).context("the response was interrupted");
+            }
+            attempts += 1;
+            file.set_len(0)?;
+        }
+    }
+
     async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<()> {
         let existing = target.symlink_metadata().ok();
         let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
@@ -253,12 +279,7 @@ impl<'a> Download<'a> {
         let file = tempfile::Builder::new().prefix(".fluvial-cp-").tempfile_in(target.parent().unwrap_or(target))?;
         let url =
             client::with_query(&format!("{}/file", self.dataset), [("path", source), ("root", self.root.as_str())]);
-        let mut body = open(self.client, &url).await?;
-        let mut length = 0;
-        while let Some(data) = chunk(&mut body, &url).await? {
-            write_sparse(file.as_file(), length, &data)?;
-            length += data.len() as u64;
-        }
+        let length = self.fetch(&url, file.as_file()).await?;
         ensure!(entry["size"] == length, "the hub's response ended early");
         file.as_file().set_len(length)?;
         file.as_file().set_permissions(Permissions::from_mode(mode.unwrap_or(0o644)))?;

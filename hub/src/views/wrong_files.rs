@@ -1,0 +1,52 @@
+//! Remembers which sources have delivered a file with the wrong digest.
+//!
+//! A download learns that only at its end, when it can no longer change its source or send an error. The client's next
+//! attempt then uses another source, or is told the cause.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use fluvial_model::manifest::Digest;
+use fluvial_model::routing::route::Source;
+
+const MAX_REMEMBERED: usize = 1024;
+/// For how long after its last source has failed a file is refused without another attempt. It may be repaired later.
+const REFUSAL_TIME: Duration = Duration::from_secs(5);
+/// For how long a source is avoided for a file.
+const AVOIDANCE_TIME: Duration = Duration::from_mins(10);
+
+#[derive(Default)]
+pub(super) struct WrongFiles(Mutex<VecDeque<(Digest, Source, Instant)>>);
+
+impl WrongFiles {
+    fn all(&self) -> MutexGuard<'_, VecDeque<(Digest, Source, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn add(&self, digest: Digest, source: &Source) {
+        let mut all = self.all();
+        all.truncate(MAX_REMEMBERED);
+        all.push_front((digest, source.clone(), Instant::now()));
+    }
+
+    /// Lets the next download try all sources again.
+    pub fn forget(&self, digest: Digest) {
+        self.all().retain(|(known, ..)| *known != digest);
+    }
+
+    /// The sources among these that have not failed for a digest. If all have, they are forgiven, and none is returned if
+    /// the last one has only just failed.
+    pub fn others(&self, digest: Digest, sources: &[Source]) -> Vec<Source> {
+        let mut all = self.all();
+        all.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);
+        let has_failed = |source: &&Source| all.iter().any(|(known, wrong, _)| *known == digest && wrong == *source);
+        let others: Vec<Source> = sources.iter().filter(|source| !has_failed(source)).cloned().collect();
+        if !others.is_empty() {
+            return others;
+        }
+        let is_recent = all.iter().any(|(known, _, time)| *known == digest && time.elapsed() < REFUSAL_TIME);
+        all.retain(|(known, ..)| *known != digest);
+        if is_recent { Vec::new() } else { sources.to_vec() }
+    }
+}
