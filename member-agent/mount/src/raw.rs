@@ -4,7 +4,7 @@
 use std::ffi::CString;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -55,6 +55,34 @@ pub(crate) fn can_map_shared(file: &File) -> bool {
         let address = mmap(std::ptr::null_mut(), 1, PROT_READ, MAP_SHARED, file.as_raw_fd(), 0);
         address != MAP_FAILED && munmap(address, 1) == 0
     }
+}
+
+/// Opens a file again through a read-only mount of its own. Not even root can open the result for writing through `/proc`.
+///
+/// # Errors
+/// Without `CAP_SYS_ADMIN`, or before Linux 5.12.
+pub fn reopen_on_read_only_mount(file: &File) -> io::Result<File> {
+    // From linux/mount.h. `struct mount_attr` begins with the attributes to set.
+    const OPEN_TREE_CLONE: libc::c_int = 1;
+    static READ_ONLY: [u64; 4] = [1, 0, 0, 0];
+    let flags = OPEN_TREE_CLONE | libc::O_CLOEXEC | libc::AT_EMPTY_PATH;
+    // SAFETY: the calls only read the empty path and the attributes, which outlive them. The first returns a new
+    // descriptor that nothing else owns.
+    let mount = unsafe {
+        let number = Errno::result(libc::syscall(libc::SYS_open_tree, file.as_raw_fd(), c"".as_ptr(), flags))?;
+        let mount = OwnedFd::from_raw_fd(number as i32);
+        let (attributes, size) = (READ_ONLY.as_ptr(), size_of_val(&READ_ONLY));
+        Errno::result(libc::syscall(
+            libc::SYS_mount_setattr,
+            number,
+            c"".as_ptr(),
+            libc::AT_EMPTY_PATH,
+            attributes,
+            size,
+        ))?;
+        mount
+    };
+    File::open(format!("/proc/self/fd/{}", mount.as_raw_fd()))
 }
 
 /// The attributes of an inode that the kernel has cached.

@@ -293,7 +293,7 @@ def test_a_cached_model_is_mapped_without_a_copy(fleet, bucket, client, s3):
 
     def load():
         with models.as_file("model.safetensors") as path:
-            return path.resolve().is_relative_to(fleet.data_dir) and load_file(path)
+            return any(path.samefile(file) for file in fleet.data_dir.rglob("objects/*/*")) and load_file(path)
 
     assert until(load)["w"][-1] == 499_999
 
@@ -317,9 +317,10 @@ def test_cached_files_are_read_without_the_agent_until_they_are_evicted(fleet, c
     requests, original = [], agent.Agent.open
     monkeypatch.setattr(agent.Agent, "open", lambda *request: requests.append(request[2]) or original(*request))
     assert [dataset.read_bytes(name).decode() for name in ODD] == [f"cached {name}" for name in ODD]
-    with dataset.as_file("a b") as path:
-        assert requests == [] and path.resolve().is_relative_to(fleet.data_dir)
-        path.resolve().unlink()
+    with dataset.open("a b") as file:
+        cached = Path(f"/proc/self/fd/{file.fileno()}").resolve()
+    assert requests == [] and cached.is_relative_to(fleet.data_dir)
+    cached.unlink()
     assert dataset.read_bytes("a b") == b"cached a b" and requests == ["a b"]
 
 

@@ -479,6 +479,12 @@ impl Reader {
         // directories. So a file that group or others may write goes only to its owner or to root.
         let is_safe = |found: fs::Metadata| uid == 0 || uid == found.uid() || found.mode() & 0o022 == 0;
         let file = file.filter(|file| file.metadata().is_ok_and(is_safe));
+        // A caller that fetches hands the file on by a path, and has to copy it if that path can be written.
+        let protect = |file: Arc<fs::File>| fluvial_mount::reopen_on_read_only_mount(&file).map_or(file, Arc::new);
+        let file = match file {
+            Some(file) if fetch => fluvial_runtime::spawn_blocking(move || protect(file)).await.ok(),
+            file => file,
+        };
         Ok(file.inspect(|_| self.count(counter, self.file.size)))
     }
 }

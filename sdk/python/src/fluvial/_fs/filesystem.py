@@ -33,6 +33,8 @@ from .view import HostMount, Mounted, Version, as_os_errors, os_error
 from .writing import MountWriter, StagedFile
 
 PARALLEL_READS = 16
+# `as_file` copies a file of up to this size if its link cannot be resolved to a path.
+MAX_COPIED_BYTES = 1 << 20
 # How many files `as_file` keeps open at most: well below the usual limit of a process.
 MAX_HELD_FILES = 256
 MISSING = (FileNotFoundError, NotADirectoryError)
@@ -361,7 +363,10 @@ def _may_write(mount: Path, path: str) -> bool:
 def _materialize(
     view: Version | Source, path: str, local: Path, held: list[LocalFile | RemoteFile], above: tuple[str, ...]
 ) -> None:
-    """Recreates a file or directory at `local`. Files on this machine are linked instead of copied, and `held` open."""
+    """Recreates a file or directory at `local`.
+
+    A file on this machine is linked instead of copied, and `held` open, if this process cannot write through the link.
+    """
     try:
         held.append(file := view.open(path, fetch=True) if isinstance(view, Version) else view.open(path))
     except IsADirectoryError:
@@ -372,10 +377,13 @@ def _materialize(
                 with suppress(*MISSING if entry["type"] == "link" else ()):
                     _materialize(view, posixpath.join(path, name), local / name, held, (*above, path))
         return
-    can_hold = isinstance(file, LocalFile) and len(held) <= MAX_HELD_FILES
-    if can_hold and os.access(link := f"/proc/{os.getpid()}/fd/{file.fileno()}", os.R_OK):
-        local.symlink_to(link)
-        return
+    if isinstance(file, LocalFile) and len(held) <= MAX_HELD_FILES:
+        link = f"/proc/{os.getpid()}/fd/{file.fileno()}"
+        is_protected = os.access(link, os.R_OK) and not os.access(link, os.W_OK)
+        # A file on the agent's read-only mount has no real path, which some programs need.
+        if is_protected and (file.size > MAX_COPIED_BYTES or os.path.isfile(os.path.realpath(link))):
+            local.symlink_to(link)
+            return
     buffer = memoryview(bytearray(min(file.size, 2 * MAX_READAHEAD)))
     with held.pop(), local.open("wb") as copy:
         while length := file.readinto(buffer):

@@ -191,7 +191,8 @@ class Version(Tree):
     def open(self, path: str, fetch: bool = False) -> LocalFile | RemoteFile:
         url = f"{self._url}/{path}"
         file: LocalFile | RemoteFile
-        if cached := self.cache.open(path):
+        # With `fetch`, the agent opens the file in a way that keeps even root from writing to it.
+        if not fetch and (cached := self.cache.open(path)):
             file = LocalFile(_named(cached[1], url))
         else:
             if not (opened := self._descriptor(path, fetch)):

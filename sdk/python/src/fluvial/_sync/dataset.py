@@ -415,6 +415,7 @@ class Dataset(Resource, Steps):
         cluster: str | Named | None = None,
         node: str | None = None,
         read_only: bool = False,
+        owner: tuple[int, int] | None = None,
         timeout: float = 120,
     ) -> Mount:
         """Shows the dataset as a directory until the mount is deleted. The agent needs root for this.
@@ -424,6 +425,7 @@ class Dataset(Resource, Steps):
             cluster: Default: a member on this machine, preferably one that has the dataset cached.
             node: A node of `cluster`. Default: the machine of its agent.
             read_only: Mount read-only even if the dataset is writable.
+            owner: The user and group ids that own the files. Files in writable folders keep their own owners.
             timeout: Seconds to wait.
 
         """
@@ -432,14 +434,15 @@ class Dataset(Resource, Steps):
         path = Path(os.path.abspath(os.path.expanduser(directory)))
         read_only = read_only or self.pinned is not None
         self._flush_own_writes()
+        ids = owner and {"uid": owner[0], "gid": owner[1]}
         for mount in [] if cluster else self._local_mounts():
-            if mount.path == path and mount.spec.get("readOnly", False) == read_only:
+            if (mount.path, mount.spec.get("readOnly", False), mount.spec.get("owner")) == (path, read_only, ids):
                 return mount
         if not cluster and os.path.exists(path) and any(path.iterdir()):
             raise FileExistsError(f"{path} is not empty, and a mount would hide its files")
         member = name_of(cluster) if cluster else self._best_local_cluster()
         spec = {"dataset": self.name, "cluster": member, "directory": str(path), "readOnly": read_only}
-        spec |= compact(version=self._ref(), node=node)
+        spec |= compact(version=self._ref(), node=node, owner=ids)
         manifest = kinds.MOUNT.manifest(self.namespace, None, spec, generateName=f"{self.name[:50]}-")
         try:
             mount = Mount._create(self._hub, kinds.MOUNT, manifest, wait=timeout)
@@ -447,7 +450,7 @@ class Dataset(Resource, Steps):
             if read_only:
                 raise
             # A user with whom the dataset is only shared may not write to it, so try again read-only.
-            return self.mount(path, cluster=member, node=node, read_only=True, timeout=timeout)
+            return self.mount(path, cluster=member, node=node, read_only=True, owner=owner, timeout=timeout)
         expire_views()
         return mount
 
