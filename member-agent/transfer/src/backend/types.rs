@@ -141,10 +141,17 @@ pub(crate) fn owners_table() -> RelativePath {
     RelativePath::parse(OWNERS_TABLE).expect("the constant is a valid name")
 }
 
-/// Whether a key is that of a probe or of a table of owners, which listings leave out.
+/// Whether a key is that of a probe, of a table of owners or of a file that is being written through a mount. Listings
+/// leave these out.
 pub(super) fn is_hidden(key: &str) -> bool {
-    key.rsplit('/').next() == Some(OWNERS_TABLE) || key.rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
+    let name = key.rsplit('/').next().unwrap_or_default();
+    name == OWNERS_TABLE
+        || name.strip_prefix(TEMPORARY).is_some_and(|id| is_hex(id, 32))
+        || key.rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
 }
+
+/// The prefix of a file's name until it is complete.
+pub(super) const TEMPORARY: &str = ".fluvial-tmp-";
 
 /// Turns "not found" into `None`.
 pub(crate) fn if_present<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {

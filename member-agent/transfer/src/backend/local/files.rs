@@ -15,10 +15,7 @@ use crate::access::protected::{self, Protected};
 use crate::backend::calls::Calls;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
-use crate::backend::types::{PROBE, Tag, is_hex};
-
-/// How the name of a file begins while it is written in place.
-const TEMPORARY: &str = ".fluvial-tmp-";
+use crate::backend::types::{PROBE, TEMPORARY, Tag, is_hex};
 
 /// The error for a link that leaves its boundary, as in `openat2`.
 pub(super) const OUTSIDE: io::ErrorKind = io::ErrorKind::CrossesDevices;

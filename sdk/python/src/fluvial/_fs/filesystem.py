@@ -30,7 +30,7 @@ from .options import version_in
 from .session import View, session
 from .source import Source
 from .view import HostMount, Mounted, Version, as_os_errors, os_error
-from .writing import MountWriter, StagedFile
+from .writing import AppendedFile, MountWriter, StagedFile
 
 PARALLEL_READS = 16
 # `as_file` copies a file of up to this size if its link cannot be resolved to a path.
@@ -261,10 +261,11 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         writer, inner = self._writer(path, options)
         if isinstance(writer, Source):
             writer.check_writable()
-        elif autocommit:
-            return writer.create(inner, mode)
         if "x" in mode and self.exists(path):
             raise os_error(errno.EEXIST, path)
+        if isinstance(writer, MountWriter) and autocommit and mode == "ab":
+            # Only the new bytes are staged, so that a long log is not copied, and other programs may append too.
+            return AppendedFile(path, partial(writer.append, inner), self.size(path) if self.exists(path) else 0)
 
         def store(contents: IO[bytes]) -> None:
             # Choose the writer again: the mount may have ended meanwhile, and the file would land in its bare
@@ -272,7 +273,10 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             self._writer(path)[0].put(inner, contents, "x" in mode)
 
         with ExitStack() as unless_complete:
-            file = unless_complete.enter_context(StagedFile(path, mode, store, autocommit))
+            if isinstance(writer, MountWriter) and autocommit:
+                file: StagedFile = unless_complete.enter_context(writer.create(inner, path, mode))
+            else:
+                file = unless_complete.enter_context(StagedFile(path, mode, store, autocommit))
             if mode[0] in "ar":
                 try:
                     old = writer.open(inner) if isinstance(writer, Source) else self.open(path)
@@ -322,6 +326,22 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             raise os_error(errno.ENOTDIR, path)
         self.rm_file(path)
 
+    def _is_link(self, path: str) -> bool:
+        writer, inner = self._writer(path)
+        return writer.is_link(inner)
+
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        """Removes files, and with `recursive` directories. A link is removed itself, and never what it points to."""
+        if isinstance(path, str) and not has_magic(path) and self._is_link(path):
+            self.rm_file(path)
+            return
+        paths = self.expand_path(path, recursive=recursive, maxdepth=maxdepth)
+        parents = {posixpath.dirname(one) for one in paths}
+        links = tuple(f"{one}/" for one in paths if one in parents and self._is_link(one))
+        for one in reversed(paths):
+            if not one.startswith(links):
+                self.rm_file(one)
+
     def rm_file(self, path: str) -> None:
         """Removes a file, or a directory that a recursive `rm` has emptied."""
         writer, inner = self._writer(path)
@@ -333,16 +353,33 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             raise NotImplementedError("a transaction holds only new files: move files before or after it")
         is_plain = isinstance(path1, str) and isinstance(path2, str) and not (has_magic(path1) or maxdepth)
         if is_plain and self._split(path1)[:2] == self._split(path2)[:2]:
-            writer, inner = self._writer(path1, kwargs)
-            try:
-                if not (path2.endswith("/") or self.isdir(path2)):
-                    writer.rename(inner, self._locate(path2)[1])
-                    return
-            except OSError as error:
-                if error.errno != errno.EXDEV:
-                    raise
-                recursive = True
+            self._writer(path1, kwargs)
+            is_into = path2.endswith("/") or self.isdir(path2)
+            target = posixpath.join(path2, self._split(path1)[-1]) if is_into else path2
+            # A move into a directory follows fsspec's rules for final slashes, and merges with what is there.
+            merges = is_into and (path1.endswith("/") or self.isdir(target) or (self.isdir(path1) and not recursive))
+            if not merges:
+                self._move(path1, target)
+                return
         super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth, **kwargs)
+
+    def _move(self, path: str, to: str) -> None:
+        """Renames an entry. Where the source cannot do that in one step, it is moved piece by piece."""
+        (writer, inner), (_, target) = self._writer(path), self._locate(to)
+        try:
+            writer.rename(inner, target)
+        except OSError as error:
+            if error.errno != errno.EXDEV or (writer.is_link(inner) and not self.isfile(path)):
+                raise
+            if f"{target}/".startswith(f"{inner}/"):
+                raise OSError(errno.EINVAL, "a directory cannot be moved into itself", path) from None
+            if self.isdir(path):
+                self.makedirs(to, exist_ok=True)
+                for name in self.ls(path, detail=False):
+                    self._move(name, posixpath.join(to, posixpath.basename(name)))
+            else:
+                self.cp_file(path, to)
+            self.rm_file(path)
 
     def cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
         """Copies a file into a writable dataset."""

@@ -54,6 +54,11 @@ class Source(Tree):
                     # The cutover may have copied this file to the new source already, so allow overwriting it.
                     exclusive &= error.reason != "SourceSwitched"
 
+    def is_link(self, path: str) -> bool:
+        with suppress(FileNotFoundError, NotADirectoryError):
+            return bool(self._lstat(path)["type"] == "link")
+        return False
+
     def make_directory(self, path: str) -> None:
         self._record(self._change("PUT", "tree", path), path, subtree=False)
 

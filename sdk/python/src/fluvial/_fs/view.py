@@ -22,6 +22,7 @@ from ..errors import ApiError, VersionGone
 from .agent import Agent
 from .file import LocalFile, RemoteFile, Unchanged
 from .short_circuit import ShortCircuit
+from .writing import TEMPORARY_PREFIX
 
 MAX_LINKS = 40
 MAX_CACHED_ENTRIES = 200_000
@@ -85,6 +86,8 @@ class Mounted:
         found: dict[str, Json] = {}
         with os.scandir(self.directory / path) as entries:
             for entry in entries:
+                if entry.name.startswith(TEMPORARY_PREFIX) and not self.cache:
+                    continue
                 # In a writable mount an entry may be gone by now.
                 with suppress(FileNotFoundError):
                     found[entry.name] = (

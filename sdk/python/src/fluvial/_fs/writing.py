@@ -2,25 +2,42 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import shutil
+import stat
 import tempfile
 import uuid
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
 MAX_MEMORY_BYTES = 1 << 20
+# A bucket's mount uploads a file that is renamed while it is open straight to its new name, but blocks the directory
+# meanwhile. So a file is closed first, unless it is small, or too large to be renamed in the bucket.
+RENAME_CLOSED_BYTES = range(8 << 20, 5 << 30)
+TEMPORARY_PREFIX = ".fluvial-tmp-"
 
 
 class StagedFile(io.BufferedIOBase):
-    """A local temporary file that is stored when it is closed, or when its transaction ends."""
+    """A temporary file that is stored when it is closed, or when its transaction ends."""
 
     def __init__(self, path: str, mode: str, store: Callable[[IO[bytes]], None], autocommit: bool) -> None:
-        self.path, self.mode, self._store, self._autocommit = path, mode, store, autocommit
-        self._file = tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES, prefix="fluvial-")  # noqa: SIM115
-        self._pid = os.getpid()
+        # If opening fails, the finalizer has nothing to store.
+        self.path, self.mode, self._store, self._autocommit = path, mode, store, False
+        self._file, self._pid = self._open(), os.getpid()
+        self._autocommit = autocommit
+
+    def _open(self) -> Any:
+        return tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES, prefix="fluvial-")  # noqa: SIM115
+
+    def _spill(self) -> None:
+        self._file.rollover()
+
+    def _place(self) -> str:
+        return f"{tempfile.gettempdir()} ($TMPDIR)"
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind:
@@ -37,7 +54,7 @@ class StagedFile(io.BufferedIOBase):
         return True
 
     def read(self, size: int | None = -1) -> bytes:
-        return self._file.read(-1 if size is None else size)
+        return bytes(self._file.read(-1 if size is None else size))
 
     read1 = read
 
@@ -47,21 +64,21 @@ class StagedFile(io.BufferedIOBase):
         if "a" in self.mode:
             self._file.seek(0, os.SEEK_END)
         if memoryview(data).nbytes > MAX_MEMORY_BYTES:
-            self._file.rollover()
+            self._spill()
         try:
-            return self._file.write(data)
+            return int(self._file.write(data))
         except OSError as error:
             # Discard the file, so that its incomplete contents are never stored.
             self.discard()
-            raise OSError(error.errno, f"{error.strerror} in {tempfile.gettempdir()} ($TMPDIR)", self.path) from error
+            raise OSError(error.errno, f"{error.strerror} in {self._place()}", self.path) from error
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
-        return self._file.seek(offset, whence)
+        return int(self._file.seek(offset, whence))
 
     def truncate(self, size: int | None = None) -> int:
         size = self.tell() if size is None else size
         # Move the file to disk, because `truncate` cannot extend a file in memory.
-        self._file.rollover()
+        self._spill()
         self._file.truncate(size)
         return size
 
@@ -82,34 +99,107 @@ class StagedFile(io.BufferedIOBase):
         self._file.close()
 
 
+class AppendedFile(StagedFile):
+    """The bytes that will be appended to a file of `size` bytes."""
+
+    def __init__(self, path: str, append: Callable[[IO[bytes]], None], size: int) -> None:
+        super().__init__(path, "ab", append, autocommit=True)
+        self._size = size
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        return self._size + super().seek(0, os.SEEK_END)
+
+    def truncate(self, size: int | None = None) -> int:
+        raise io.UnsupportedOperation("a file that is opened with 'ab' only grows: open it with 'r+b'")
+
+
+class MountFile(StagedFile):
+    """A file that is written into a mount under a temporary name, which scans leave out, and renamed when it is stored."""
+
+    def __init__(self, path: str, mode: str, target: Path) -> None:
+        self._target, self._temporary = target, target.with_name(f"{TEMPORARY_PREFIX}{uuid.uuid4().hex}")
+        self.name = str(target)
+        super().__init__(path, mode, self._rename, autocommit=True)
+
+    def _open(self) -> Any:
+        return _create(self._temporary, "x+b")
+
+    def _spill(self) -> None:
+        pass
+
+    def _place(self) -> str:
+        return str(self._target.parent)
+
+    def fileno(self) -> int:
+        return int(self._file.fileno())
+
+    def flush(self) -> None:
+        if self._autocommit and not self._file.closed:
+            try:
+                self._file.flush()
+            except OSError:
+                self.discard()
+                raise
+
+    def _rename(self, file: IO[bytes]) -> None:
+        try:
+            size = file.seek(0, os.SEEK_END)
+            file.flush()
+            with suppress(FileNotFoundError):
+                if stat.S_ISREG((old := self._target.lstat()).st_mode):
+                    with suppress(PermissionError):
+                        os.fchown(file.fileno(), old.st_uid, old.st_gid)
+                    os.fchmod(file.fileno(), old.st_mode & 0o777)
+                if "x" in self.mode:
+                    raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), self.path)
+            if size in RENAME_CLOSED_BYTES:
+                file.close()
+            self._temporary.replace(self._target)
+        except BaseException:
+            self.discard()
+            raise
+
+    def discard(self) -> None:
+        if os.getpid() == self._pid:
+            self._temporary.unlink(missing_ok=True)
+        # Closing writes the buffer once more, and fails as the write before it has.
+        with suppress(OSError):
+            self._file.close()
+        super().discard()
+
+
+def _create(local: Path, mode: str) -> IO[Any]:
+    try:
+        return local.open(mode)
+    except FileNotFoundError:
+        # Create the parents, because libraries that are used to object stores do not create directories.
+        local.parent.mkdir(parents=True, exist_ok=True)
+        return local.open(mode)
+
+
 class MountWriter:
     """Writes through a writable mount, with the same methods as `Source`."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
 
-    def create(self, path: str, mode: str) -> IO[Any]:
-        local = self._directory / path
-        try:
-            return local.open(mode)
-        except FileNotFoundError:
-            # Create the parents, because libraries that are used to object stores do not create directories.
-            local.parent.mkdir(parents=True, exist_ok=True)
-            return local.open(mode)
+    def create(self, path: str, url: str, mode: str) -> MountFile:
+        if (target := self._directory / path).is_dir() and not target.is_symlink():
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), url)
+        return MountFile(url, mode, target)
 
     def put(self, path: str, file: IO[bytes], exclusive: bool) -> None:
-        # Write under a temporary name, which scans of the directory leave out.
-        temporary = os.path.join(os.path.dirname(path), f".fluvial-tmp-{uuid.uuid4().hex}")
         file.seek(0)
-        try:
-            with self.create(temporary, "xb") as copy:
-                shutil.copyfileobj(file, copy, MAX_MEMORY_BYTES)
-            if (target := self._directory / path).is_dir() or (exclusive and target.exists()):
-                raise FileExistsError(target)
-            shutil.move(self._directory / temporary, target)
-        except BaseException:
-            (self._directory / temporary).unlink(missing_ok=True)
-            raise
+        with self.create(path, path, "xb" if exclusive else "wb") as copy:
+            shutil.copyfileobj(file, copy, MAX_MEMORY_BYTES)
+
+    def append(self, path: str, file: IO[bytes]) -> None:
+        file.seek(0)
+        with _create(self._directory / path, "ab") as target:
+            shutil.copyfileobj(file, target, MAX_MEMORY_BYTES)
+
+    def is_link(self, path: str) -> bool:
+        return (self._directory / path).is_symlink()
 
     def make_directory(self, path: str) -> None:
         (self._directory / path).mkdir(parents=True, exist_ok=True)
