@@ -420,6 +420,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         cluster: str | Named | None = None,
         node: str | None = None,
         read_only: bool = False,
+        owner: tuple[int, int] | None = None,
         timeout: float = 120,
     ) -> AsyncMount:
         """Shows the dataset as a directory until the mount is deleted. The agent needs root for this.
@@ -429,6 +430,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             cluster: Default: a member on this machine, preferably one that has the dataset cached.
             node: A node of `cluster`. Default: the machine of its agent.
             read_only: Mount read-only even if the dataset is writable.
+            owner: The user and group ids that own the files. Files in writable folders keep their own owners.
             timeout: Seconds to wait.
 
         """
@@ -437,14 +439,15 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         path = Path(os.path.abspath(os.path.expanduser(directory)))
         read_only = read_only or self.pinned is not None
         await self._flush_own_writes()
+        ids = owner and {"uid": owner[0], "gid": owner[1]}
         for mount in [] if cluster else await self._local_mounts():
-            if mount.path == path and mount.spec.get("readOnly", False) == read_only:
+            if (mount.path, mount.spec.get("readOnly", False), mount.spec.get("owner")) == (path, read_only, ids):
                 return mount
         if not cluster and os.path.exists(path) and any(path.iterdir()):
             raise FileExistsError(f"{path} is not empty, and a mount would hide its files")
         member = name_of(cluster) if cluster else await self._best_local_cluster()
         spec = {"dataset": self.name, "cluster": member, "directory": str(path), "readOnly": read_only}
-        spec |= compact(version=self._ref(), node=node)
+        spec |= compact(version=self._ref(), node=node, owner=ids)
         manifest = kinds.MOUNT.manifest(self.namespace, None, spec, generateName=f"{self.name[:50]}-")
         try:
             mount = await AsyncMount._create(self._hub, kinds.MOUNT, manifest, wait=timeout)
@@ -452,7 +455,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
             if read_only:
                 raise
             # A user with whom the dataset is only shared may not write to it, so try again read-only.
-            return await self.mount(path, cluster=member, node=node, read_only=True, timeout=timeout)
+            return await self.mount(path, cluster=member, node=node, read_only=True, owner=owner, timeout=timeout)
         expire_views()
         return mount
 

@@ -30,7 +30,7 @@ from .options import version_in
 from .session import View, session
 from .source import Source
 from .view import HostMount, Mounted, Version, as_os_errors, os_error
-from .writing import AppendedFile, MountWriter, StagedFile
+from .writing import AppendedFile, MountWriter, StagedFile, StagedText
 
 PARALLEL_READS = 16
 # `as_file` copies a file of up to this size if its link cannot be resolved to a path.
@@ -208,6 +208,13 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         # Use a file system that is pinned to the version, because fsspec would otherwise list the current one.
         fs = _rebuild(self._options, version) if (version := version_in(kwargs)) else self
         fsspec.AbstractFileSystem.get(fs, rpath, lpath, *args, **kwargs)
+
+    def open(self, path: str, mode: str = "rb", *args: Any, **kwargs: Any) -> Any:
+        """Opens a file. One that is written is stored when it is closed, unless an exception ends its `with` block."""
+        if "b" in mode or mode.replace("t", "") == "r":
+            return super().open(path, mode, *args, **kwargs)
+        text = {key: kwargs.pop(key) for key in ("encoding", "errors", "newline") if key in kwargs}
+        return StagedText(super().open(path, mode.replace("t", "") + "b", *args, **kwargs), **text)
 
     def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **kwargs: Any) -> Any:
         if mode != "rb":

@@ -31,7 +31,7 @@ class StagedFile(io.BufferedIOBase):
         self._autocommit = autocommit
 
     def _open(self) -> Any:
-        return tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES, prefix="fluvial-")  # noqa: SIM115
+        return tempfile.SpooledTemporaryFile(MAX_MEMORY_BYTES, prefix="fluvial-")
 
     def _spill(self) -> None:
         self._file.rollover()
@@ -99,6 +99,15 @@ class StagedFile(io.BufferedIOBase):
         self._file.close()
 
 
+class StagedText(io.TextIOWrapper):
+    """A `StagedFile` in text mode, which an exception discards too."""
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind and isinstance(file := self.buffer, StagedFile):
+            file.discard()
+        self.close()
+
+
 class AppendedFile(StagedFile):
     """The bytes that will be appended to a file of `size` bytes."""
 
@@ -114,7 +123,7 @@ class AppendedFile(StagedFile):
 
 
 class MountFile(StagedFile):
-    """A file that is written into a mount under a temporary name, which scans leave out, and renamed when it is stored."""
+    """A file in a mount that has a temporary name, which scans leave out, until it is stored."""
 
     def __init__(self, path: str, mode: str, target: Path) -> None:
         self._target, self._temporary = target, target.with_name(f"{TEMPORARY_PREFIX}{uuid.uuid4().hex}")
