@@ -65,6 +65,7 @@ mod mount_model;
 mod mount_points;
 mod mount_small_files;
 mod mount_suites;
+mod mount_training;
 mod mount_writes;
 mod mounts;
 mod newer_hub;

@@ -391,7 +391,7 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     let failed = (0..200).find_map(|_| file.write_all(&block).err()).expect("the write should run out of space");
     assert_eq!(failed.raw_os_error(), Some(28));
     drop(file);
-    fs::remove_file(at("too-large")).unwrap();
+    wait_for(DEADLINE, "the failed file to go", || if at("too-large").exists() { Err("it exists") } else { Ok(()) });
     // Files within the staging limit can be written repeatedly, and data staged for reads is released.
     let contents = tree::bytes(9, 48 << 20);
     for round in 0..4 {

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -432,6 +432,40 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
     });
     drop(open);
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
+}
+
+#[test]
+fn a_new_version_disturbs_no_reader_of_unchanged_files() {
+    fluvial_tests::promise::promised("mounts/unchanged-files");
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    fs::create_dir_all(source.join("train")).unwrap();
+    for name in ["read", "unread", "changed"] {
+        fs::write(source.join("train").join(name), name).unwrap();
+    }
+    api.path_dataset("set", &source);
+    let mount = Mounted::new(api, "set", up.folder().join("mount"));
+    // A descriptor holds a directory as a working directory does.
+    let train = File::open(mount.directory.join("train")).unwrap();
+    let held = PathBuf::from(format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&train)));
+    let read = |name: &str| fs::read_to_string(held.join(name)).unwrap();
+    let inode = |name: &str| held.join(name).metadata().unwrap().ino();
+    let before = (read("read"), read("changed"), inode("read"), inode("unread"));
+
+    fs::write(source.join("train/changed"), "anew").unwrap();
+    fs::write(source.join("README"), "").unwrap();
+    api.run("dataset rescan set --wait");
+    wait_for(DEADLINE, "the new version", || fs::metadata(mount.directory.join("README")));
+    assert_eq!(["read", "unread", "changed"].map(read), ["read", "unread", "anew"]);
+    assert_eq!((inode("read"), inode("unread")), (before.2, before.3));
+    assert_eq!(fs::read_link(&held).unwrap(), mount.directory.join("train"));
+
+    fluvial_tests::promise::promised("mounts/read-only");
+    let remount = Command::new("mount").args(["-i", "-o", "remount,rw"]).arg(&mount.directory).status();
+    assert!(remount.unwrap().success());
+    assert_eq!(fs::write(held.join("read"), "other").unwrap_err().raw_os_error(), Some(nix::libc::EROFS));
+    drop(train);
+    mount.end(api);
 }
 
 #[test]

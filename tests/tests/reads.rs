@@ -1,6 +1,7 @@
 //! Reading without a mount: through the hub, from an agent's S3 endpoint, and by descriptors from its socket.
 
 pub(crate) mod client;
+mod damage;
 mod failover;
 
 use std::collections::BTreeSet;

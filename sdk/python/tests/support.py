@@ -78,9 +78,9 @@ def s3fs(options):
 
 
 class Proxy(socketserver.ThreadingTCPServer):
-    """Forwards to a hub on this machine, counts its bytes, and drops every connection while `down`."""
+    """Forwards to a server on this machine after a `delay`, counts its bytes, and drops connections while `down`."""
 
-    daemon_threads = True
+    daemon_threads, request_queue_size, delay = True, 128, 0
 
     def __init__(self, server):
         super().__init__(("127.0.0.1", 0), None)
@@ -101,6 +101,8 @@ class Proxy(socketserver.ThreadingTCPServer):
                     if self.down or not (data := source.recv(1 << 16)):
                         return
                     self.received += len(data) if source is hub else 0
+                    if self.delay and source is client:
+                        time.sleep(self.delay)
                     (client if source is hub else hub).sendall(data)
 
     def outage(self):

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import fsspec
@@ -209,3 +209,39 @@ def test_cp_copies_in_both_directions(client, out, source, tmp_path):
     assert "never changes" in refusal(*command, source, "out@1:")
     assert "out:in/readme" in cli(*command, source / "readme", "out:in", "--force")
     assert cli("dataset", "cat", "out:in/readme", "-n", client.namespace) == "again"
+
+
+@needs_root
+@pytest.mark.parametrize("mounted", [False, True])
+def test_links_are_moved_and_removed_as_links(out, tmp_path, mounted):
+    fs, url = out.fs, out.url
+    with ExitStack() as stack:
+        mount = stack.enter_context(out.mount(tmp_path / "mount"))
+        (mount / "runs/a/step-1").mkdir(parents=True)
+        (mount / "runs/a/step-1/weights").write_text("weights")
+        (mount / "runs/a/latest").symlink_to(mount / "runs/a/step-1")
+        (mount / "runs/a/best").symlink_to("step-1/weights")
+        (mount / "runs/a/outer").symlink_to("../../runs")
+        if not mounted:
+            stack.close()
+        with pytest.raises(OSError, match=r"outside the tree|not permitted"):
+            fs.mv(url("runs/a"), url("a"), recursive=True)
+        fs.mv(url("runs/a"), url("runs/b"), recursive=True)
+        fs.rm(url("runs/b/o*"), recursive=True)
+        out.flush()
+        links = {one["name"].rpartition("/")[2]: one.get("destination") for one in fs.ls(url("runs/b"))}
+        assert links == {"best": None, "latest": "step-1", "step-1": None}
+        fs.rm(url("runs/b/latest"), recursive=True)
+        fs.pipe(url("runs/b/step-1/weights"), b"newer")
+        assert out.read_bytes("runs/b/best") == b"newer"
+        assert out.ls("runs/b") == ["runs/b/best", "runs/b/step-1"]
+
+
+@pytest.mark.parametrize("cached", [False, True])
+def test_a_reader_cannot_write_through_as_file(dataset, source, cached):
+    if cached:
+        dataset.preload().run()
+    for _ in range(20):
+        with dataset.as_file("readme") as path, suppress(OSError), path.open("r+b") as file:
+            file.write(b"HELLO")
+        assert dataset.read_bytes("readme") == (source / "readme").read_bytes() == b"hello"
