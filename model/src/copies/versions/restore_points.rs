@@ -4,8 +4,8 @@
 //! move on to the next version, so their present version stays complete during every pass, whatever `keep` is. This
 //! module does not judge whether a version is good.
 //!
-//! Invariants: thinning never removes the oldest or the newest restore point; some copy has files of every restore
-//! point.
+//! Invariants: thinning never removes the oldest or the newest restore point; a restore point stays until the next one
+//! is `keep` old, so the points reach back at least that far; some copy has files of every restore point.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -43,6 +43,18 @@ pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Ti
         }
         if !is_accepted {
             point.superseded_time.get_or_insert(now);
+        }
+    }
+    cover_gaps(status);
+}
+
+/// Keeps each restore point for as long as it is the nearest one before some time within `keep`.
+fn cover_gaps(status: &mut DatasetStatus) {
+    let times: Vec<Timestamp> = status.restore_points().map(|version| version.time).collect();
+    for version in &mut status.versions {
+        let next = times.iter().filter(|time| **time > version.time).min();
+        if let Some((point, next)) = version.restore_point.as_mut().zip(next) {
+            point.extend(*next);
         }
     }
 }
@@ -92,16 +104,20 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
     };
     let mut points: Vec<Earlier> = status.versions.iter().filter_map(earlier).collect();
     points.sort_by_key(|point| (point.until, point.number));
+    // The version that came first need not be the first here, because the dataset may have returned to it.
+    let first = status.restore_points().min_by_key(|version| version.time).map(|version| version.number);
     while points.len() > COUNT {
         // Of equally valuable points the newest is dropped. Damage spreads over time, so a user will want the first
         // versions of a burst.
-        let inner = points.windows(3).rev().map(|it| (it[1], worth(it[0], it[1], it[2], now)));
+        let inner = points.windows(3).rev().filter(|it| Some(it[1].number) != first);
+        let inner = inner.map(|it| (it[1], worth(it[0], it[1], it[2], now)));
         let least = inner.min_by(|(one, one_worth), (other, other_worth)| {
             one.precedes_silent_change.cmp(&other.precedes_silent_change).then(one_worth.total_cmp(other_worth))
         });
         let Some((Earlier { number, .. }, _)) = least else { return };
         points.retain(|point| point.number != number);
         status.versions.iter_mut().filter(|it| it.number == number).for_each(|it| it.restore_point = None);
+        cover_gaps(status);
     }
 }
 
@@ -150,7 +166,8 @@ mod tests {
             status.versions.retain(|version| version.restore_point.is_some());
             status.version += 1;
             let (number, root) = (status.version, status.version.to_string());
-            status.versions.push(Version { number, root, rewrites: status.rewrites, ..Version::default() });
+            let (time, rewrites) = (self.now, status.rewrites);
+            status.versions.push(Version { number, time, root, rewrites, ..Version::default() });
             status.homes[0].kept = status.versions.iter().map(|version| version.root.clone()).collect();
             record(status, Some(Policy { accepted: number, keep_seconds: self.keep_seconds }), self.now);
             expire(status, self.now);
@@ -170,13 +187,13 @@ mod tests {
 
     #[test]
     fn a_busy_dataset_has_restore_points_from_about_an_hour_a_day_and_a_week_ago() {
-        for pause in [120, 600, HOUR] {
+        for pause in [120, 600, HOUR, 2 * HOUR] {
             let mut dataset = Protected::new(7 * DAY);
             while dataset.now.as_second() < 20 * DAY {
                 dataset.change_after(pause);
                 let (ages, is_old) = (dataset.ages(), dataset.now.as_second() > 8 * DAY);
-                assert!(ages.len() <= COUNT + 1 && ages[0] <= 7 * DAY + pause, "{ages:?}");
-                for wanted in [HOUR / 2..=2 * HOUR, 10 * HOUR..=58 * HOUR, 4 * DAY..=8 * DAY] {
+                assert!(ages.len() <= COUNT + 1 && ages.get(1).is_none_or(|age| *age <= 7 * DAY), "{ages:?}");
+                for wanted in [HOUR / 2..=3 * HOUR, 10 * HOUR..=72 * HOUR, 7 * DAY..=11 * DAY] {
                     assert!(!is_old || ages.iter().any(|age| wanted.contains(age)), "{wanted:?} is not in {ages:?}");
                 }
             }

@@ -85,6 +85,11 @@ pub struct RestorePoint {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub superseded_time: Option<Timestamp>,
+    /// A later time from which `keepSeconds` counts: that of an adoption, or that of the next restore point if the ones
+    /// in between are gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::schema::Time>")]
+    pub extended_time: Option<Timestamp>,
     /// The rule's `keep` in seconds, counted from `supersededTime`.
     pub keep_seconds: u32,
 }
@@ -94,7 +99,15 @@ impl RestorePoint {
     #[must_use]
     pub fn expiry(&self) -> Option<Timestamp> {
         let keep = SignedDuration::from_secs(self.keep_seconds.into());
-        Some(self.superseded_time?.checked_add(keep).unwrap_or(Timestamp::MAX))
+        let start = self.superseded_time?.max(self.extended_time.unwrap_or(Timestamp::MIN));
+        Some(start.checked_add(keep).unwrap_or(Timestamp::MAX))
+    }
+
+    /// Counts the retention time from `time` at the earliest.
+    pub fn extend(&mut self, time: Timestamp) {
+        if self.superseded_time.is_some_and(|superseded| superseded < time) {
+            self.extended_time = self.extended_time.max(Some(time));
+        }
     }
 }
 
