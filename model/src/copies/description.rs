@@ -265,7 +265,9 @@ impl Description {
         let copy = DescribedCopy { verified_time: Timestamp::UNIX_EPOCH, counter: changed_at, ..self.copy.clone() };
         let settings = (&self.labels, &self.annotations, &self.access_modes, &self.sources, &self.source_cluster);
         let all = serde_json::json!([settings, self.cutover, self.cutover_cluster, self.rollback, versions, copy]);
-        short_hash(&all.to_string(), 16)
+        let points = self.versions.iter().filter_map(|it| Some((it.number, it.restore_point?.keep_seconds)));
+        let points: String = points.map(|point| format!("{point:?}")).collect();
+        short_hash(&format!("{all}{points}"), 16)
     }
 
     /// The roots of the manifests that are stored with the description, starting with the copy's own.

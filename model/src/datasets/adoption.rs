@@ -196,6 +196,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
         matches!(relation, Relation::Newer(_)),
         &mut notes,
     );
+    history::renew_restore_points(&mut status, &description, inputs.now);
     take_cutover(inputs, &dataset, &mut status, &description, relation, &mut home, &mut notes);
     status.homes.push(home.clone());
     let is_later_than_scan = known.is_some() && status.scanned_time < Some(description.time);

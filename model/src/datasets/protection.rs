@@ -53,8 +53,7 @@ pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
     if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
     {
-        restore_points::record(status, None, inputs.now);
-        restore_points::expire(status, inputs.deletion_time);
+        copies::update_without_rule(inputs, status);
         return Actions::default();
     }
     let mut state = State::new(inputs, Dataset { status: Some(std::mem::take(status)), ..inputs.dataset.clone() });
@@ -174,7 +173,12 @@ fn share(inputs: &Inputs<'_>) -> SignedDuration {
 /// When a dataset has to be reconciled for its protection, if nothing happens until then.
 #[must_use]
 pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
-    status.protection.as_ref().map_or_else(|| restore_points::next_expiry(status), |protection| protection.next_time)
+    // Without a rule, restore points wait for a scan that succeeds, and its end changes the dataset.
+    let may_expire = status.is_scanned() && status.source_problem().is_none() && !status.scan.has_open_request();
+    match &status.protection {
+        Some(protection) => protection.next_time,
+        None => restore_points::next_expiry(status).filter(|_| may_expire),
+    }
 }
 
 #[cfg(test)]

@@ -66,6 +66,17 @@ pub(crate) fn expire(status: &mut DatasetStatus, now: Timestamp) {
     }
 }
 
+/// Like [`expire`], for a dataset that no rule has scanned regularly. Its source may have been lost unnoticed, so a
+/// restore point goes only when a scan after the end of its time has succeeded. Returns whether such a scan is needed.
+#[must_use]
+pub(crate) fn expire_after_scan(status: &mut DatasetStatus, now: Timestamp) -> bool {
+    let is_listed = status.is_scanned() && status.source_problem().is_none();
+    if let Some(scanned) = status.scanned_time.filter(|_| is_listed) {
+        expire(status, now.min(scanned));
+    }
+    is_listed && next_expiry(status).is_some_and(|expiry| expiry <= now)
+}
+
 /// When the next restore point expires.
 pub(crate) fn next_expiry(status: &DatasetStatus) -> Option<Timestamp> {
     status.restore_points().filter_map(|version| version.restore_point?.expiry()).min()
@@ -218,6 +229,28 @@ mod tests {
         dataset.status.rewrites = Some(1);
         (0..2000).for_each(|_| _ = dataset.change_after(60));
         assert!(dataset.numbers().contains(&good), "{:?}", dataset.numbers());
+    }
+
+    #[test]
+    fn without_a_rule_a_restore_point_waits_for_a_scan_that_succeeds() {
+        let mut dataset = Protected::new(DAY);
+        (0..2).for_each(|_| _ = dataset.change_after(1));
+        let (later, status) = (dataset.now + SignedDuration::from_hours(48), &mut dataset.status);
+        record(status, None, dataset.now);
+        let scanned = |result: &str, reason: &str| {
+            let time = "1970-01-01T00:00:00Z";
+            let condition =
+                json!({ "type": "Scanned", "status": result, "reason": reason, "lastTransitionTime": time });
+            vec![serde_json::from_value(condition).unwrap()]
+        };
+        (status.conditions, status.scanned_time) = (scanned("True", "Listed"), Some(dataset.now));
+        assert!(expire_after_scan(status, later), "the last scan is older than the expiry");
+        (status.conditions, status.scanned_time) = (scanned("False", "SourceUnreadable"), Some(later));
+        assert!(!expire_after_scan(status, later));
+        assert_eq!(status.restore_points().count(), 2);
+        status.conditions = scanned("True", "Listed");
+        assert!(!expire_after_scan(status, later));
+        assert_eq!(status.restore_points().count(), 0);
     }
 
     #[test]

@@ -106,6 +106,18 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
     number
 }
 
+/// Makes the described restore points that the copy keeps restore points of the dataset, and starts their time again.
+/// Nobody could look after them while there was no fleet.
+pub(super) fn renew_restore_points(status: &mut DatasetStatus, description: &Description, now: Timestamp) {
+    let held = description.roots();
+    for described in description.versions.iter().filter(|it| held.contains(&it.root)) {
+        let known = status.versions.iter_mut().find(|it| it.has_root(&described.root));
+        if let Some((known, point)) = known.zip(described.restore_point) {
+            known.restore_point.get_or_insert(point).extend(now);
+        }
+    }
+}
+
 /// Chooses the current version. Versions that a copy holds come first, and among them the one that the dataset is
 /// rolled back to, or else the latest.
 pub(super) fn choose_current(status: &mut DatasetStatus) {

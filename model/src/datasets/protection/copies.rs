@@ -2,10 +2,12 @@
 //! copy's state.
 
 use super::choice::Choice;
-use super::context::{Need, Request, State, Unmet};
+use super::context::{Inputs, Need, Request, State, Unmet};
 use super::needs::{self, SyncState};
 use super::{accepted, alarm, tasks};
 use crate::copies::versions::restore_points::{self, Policy};
+use crate::kinds::DatasetStatus;
+use crate::routing::availability;
 
 /// The state of the copy in a chosen Storage.
 pub(super) struct CopyState {
@@ -65,16 +67,28 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
 /// unreadable, because they take no additional space then and a user may need them.
 fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
     let keep = requests.iter().filter(|request| request.follows()).map(|request| request.spec.keep_seconds()).max();
-    let policy = keep.map(|keep_seconds| Policy { accepted: state.protection.version, keep_seconds });
     let is_in_trouble = state.protection.alarm.is_some() || state.status().source_problem().is_some();
-    let (now, deletion_time, status) = (state.inputs.now, state.inputs.deletion_time, state.status_mut());
-    restore_points::record(status, policy, now);
-    if !is_in_trouble || keep.is_none_or(|seconds| seconds == 0) {
-        restore_points::expire(status, deletion_time);
+    let (inputs, accepted, status) = (state.inputs, state.protection.version, state.status_mut());
+    match keep {
+        Some(keep_seconds) => {
+            restore_points::record(status, Some(Policy { accepted, keep_seconds }), inputs.now);
+            if !is_in_trouble || keep_seconds == 0 {
+                restore_points::expire(status, inputs.deletion_time);
+            }
+        }
+        None => update_without_rule(&inputs, status),
     }
-    restore_points::thin(status, now);
+    restore_points::thin(status, inputs.now);
     if let Some(expiry) = restore_points::next_expiry(status) {
         state.has_passed(expiry);
+    }
+}
+
+/// Lets the restore points of a deleted rule, or of an adopted dataset, run out.
+pub(super) fn update_without_rule(inputs: &Inputs<'_>, status: &mut DatasetStatus) {
+    restore_points::record(status, None, inputs.now);
+    if restore_points::expire_after_scan(status, inputs.deletion_time) {
+        availability::request_scan(status);
     }
 }
 
