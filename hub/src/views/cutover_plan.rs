@@ -78,6 +78,7 @@ pub(super) async fn loss(
     let number = version.number;
     let mut loss = Loss { version: number, ..Loss::default() };
     if dataset.status.as_ref().is_some_and(|status| status.version == number) {
+        loss.lines.push(format!("version {number} of {:.0} is the current one, so no file goes back", version.time));
         return Ok(Json(loss));
     }
     let from = resolve(&state.objects, &dataset, Some(&number.to_string())).await?;

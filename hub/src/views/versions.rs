@@ -64,7 +64,8 @@ fn refused(name: &str, refusal: Refusal) -> ApiError {
     }
 }
 
-/// `GET versions`, oldest first. `keptBytes` is the space that earlier versions take in each Storage.
+/// `GET versions`, oldest first. `keptBytes` is the space that earlier versions take in each Storage. For a time,
+/// `selection` says which version it selects, and whether that was the current one then.
 pub(super) async fn list(
     State(state): State<ViewsState>,
     Path((namespace, name)): Name,
@@ -80,7 +81,14 @@ pub(super) async fn list(
     for home in dataset.status.iter().flat_map(|status| &status.homes).filter(|home| home.kept_bytes > 0) {
         *kept_bytes.entry(&home.storage).or_default() += home.kept_bytes;
     }
-    Ok(Json(json!({ "items": items, "keptBytes": kept_bytes })))
+    let mut answer = json!({ "items": items, "keptBytes": kept_bytes });
+    if let Some((status, reference)) = dataset.status.as_ref().zip(query.version.as_deref())
+        && status.resolve(reference).is_err()
+        && let Some(Ok(selection)) = status.select_by_time(reference, Timestamp::now())
+    {
+        answer["selection"] = selection.to_string().into();
+    }
+    Ok(Json(answer))
 }
 
 /// `PUT tags`.

@@ -41,6 +41,6 @@ pub struct Loss {
     pub version: u64,
     /// How many files were added or changed since.
     pub files: u64,
-    /// Lines for the user, which name the first of these files. There are none for the current version.
+    /// Lines for the user, which name the first of these files.
     pub lines: Vec<String>,
 }

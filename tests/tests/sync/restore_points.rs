@@ -75,7 +75,7 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     assert!(versions.contains("restore points and tagged versions take"), "{versions}");
 
     promised("protection/going-back");
-    assert_eq!(run(api, &format!("dataset cat d@{before}:0"), 0, ""), "an ordinary edit");
+    assert_eq!(api.fluvial(&["dataset", "cat", &format!("d@{before}:0")]).unwrap(), "an ordinary edit");
     run(api, "cutover d@yesterday --to one --source-lost", 1, "has no version from");
     run(api, "cutover d --source-lost", 1, "name the version to go back to");
     let back = format!("cutover d@{before} --to one --source-lost");

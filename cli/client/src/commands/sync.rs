@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args};
 use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
 
 use super::location_sync;
@@ -210,6 +211,9 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
         let spec = migrate::spec(dataset, to.iter().map(String::as_str), path.as_deref(), MigrateMode::Sync);
         let created = migrate::create(&client, arguments.apply(spec), schedule, start).await?;
         return migrate::report(&client, &created, start).await;
+    }
+    if !is_location(dataset) {
+        super::dataset::explain_time(&client, namespace, split_reference(dataset)).await;
     }
     let mut request = places::request(&client, std::slice::from_ref(dataset), to, access).await?;
     filter.apply(&mut request);

@@ -31,7 +31,7 @@ pub use self::home::{
 };
 pub use self::outside::OutsidePlace;
 pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};
-use self::reference::UnknownVersion;
+use self::reference::{Selection, UnknownVersion};
 pub use self::scan_state::{ScanPhase, ScanState};
 pub use self::untracked::UntrackedCopy;
 use super::embedded::{NodeSelector, Toleration};
@@ -343,13 +343,16 @@ impl DatasetStatus {
     /// # Errors
     /// If the reference matches no version, or several.
     pub fn resolve_at(&self, reference: &str, now: Timestamp) -> Result<&Version, UnknownVersion> {
+        self.resolve(reference).or_else(|unknown| Ok(self.select_by_time(reference, now).ok_or(unknown)??.version))
+    }
+
+    /// What a reference selects if it is read as a time. `None` if it is no time.
+    #[must_use]
+    pub fn select_by_time(&self, reference: &str, now: Timestamp) -> Option<Result<Selection<'_>, UnknownVersion>> {
         let is_stored = |version: &Version| {
             version.number == self.version || self.homes.iter().any(|home| home.has_files_of(version))
         };
-        self.resolve(reference).or_else(|unknown| match reference::time(reference, now) {
-            Some(time) => reference::by_time(&self.versions, time, is_stored),
-            None => Err(unknown),
-        })
+        Some(reference::by_time(&self.versions, (self.version, now), reference::time(reference, now)?, is_stored))
     }
 
     #[must_use]

@@ -9,7 +9,7 @@
 use jiff::Timestamp;
 
 use crate::kinds::DatasetStatus;
-use crate::kinds::dataset::history::{Cause, UnscannedBackup, Version, listing_hash};
+use crate::kinds::dataset::history::{Cause, Gap, UnscannedBackup, Version, listing_hash};
 use crate::protocol::report;
 
 /// A manifest that an agent has made.
@@ -165,7 +165,10 @@ pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
 pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp) {
     for version in &mut status.versions {
         if version.number == number {
-            version.replaced_time = None;
+            let from = version.replaced_time.take().unwrap_or(version.time);
+            if number != status.version && from < now {
+                version.add_gap(Gap { from, until: now });
+            }
             (status.root, status.digested) = (Some(version.root.clone()), version.digested);
             (status.files, status.directories, status.total_bytes) =
                 (version.files, version.directories, version.bytes);

@@ -85,7 +85,7 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
             (known.digested, known.lacks_manifest) = (described.digested, false);
         }
         if is_newer {
-            known.replaced_time = described.replaced_time;
+            (known.replaced_time, known.gaps) = (described.replaced_time, described.gaps.clone());
             known.restore_point = described.restore_point.or(known.restore_point);
         }
         return known.number;

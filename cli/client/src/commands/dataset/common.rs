@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_kinds::kinds::dataset::reference::split_reference;
+use fluvial_kinds::kinds::dataset::reference::{self, split_reference};
 use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
 use fluvial_kinds::kinds::{Dataset, DatasetStatus};
 use fluvial_kinds::meta::ConditionStatus;
@@ -222,9 +222,22 @@ pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Resu
     }
 }
 
+/// If a reference is a time, tells the user which version it selects. If it selects none, the command's own request
+/// reports that.
+pub(crate) async fn explain_time(client: &Client, namespace: &str, (name, reference): (&str, Option<&str>)) {
+    let is_time = |text: &&str| reference::time(text, jiff::Timestamp::now()).is_some();
+    let Some((reference, dataset)) = reference.filter(is_time).zip(path(namespace, name).ok()) else { return };
+    let url = client::with_query(&format!("{dataset}/versions"), [("version", reference)]);
+    let answer = Box::pin(client::get(client, &url, JSON)).await.unwrap_or_default();
+    if let Some(selection) = answer["selection"].as_str() {
+        eprintln!("{name}@{reference}: {}", output::plain(selection));
+    }
+}
+
 /// The manifest root of `NAME[@REF]`.
 pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result<String> {
     let (name, reference) = name_and_version(text, None)?;
+    explain_time(client, namespace, (name, reference)).await;
     let dataset = path(namespace, name)?;
     let (url, pointer) = match reference {
         Some(reference) => {

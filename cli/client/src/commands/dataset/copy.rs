@@ -71,6 +71,7 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
             if into.is_some() {
                 eprintln!("warning: there is no local {source:?}, so it is a dataset and {destination:?} a local path");
             }
+            common::explain_time(client, namespace, (name, version)).await;
             let version = version.unwrap_or_default();
             let download = Download::open(client, common::path(namespace, name)?, version, force).await?;
             download.copy(name, path.trim_matches('/'), destination).await

@@ -10,7 +10,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::common::{name_and_version, path, root, scan_now};
+use super::common::{explain_time, name_and_version, path, root, scan_now};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::places::{self, AccessArgs};
@@ -125,6 +125,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     Box::pin(places::refuse_bare_folders(client, arguments.namespace.of(client), names, &[])).await?;
     let (name, directory) = split_path(&arguments.place);
     let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
+    explain_time(client, arguments.namespace.of(client), (name, reference)).await;
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
     let mut version = reference.map(str::to_owned);
     // Directories that are still to be listed, the next one last.
@@ -208,6 +209,7 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
         bail!("a file is required: fluvial dataset cat {name} PATH");
     }
     let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
+    explain_time(client, arguments.namespace.of(client), (name, reference)).await;
     let mut query = vec![("path", file)];
     query.extend(reference.map(|root| ("root", root)));
     let url = client::with_query(&format!("{}/file", path(arguments.namespace.of(client), name)?), query);
@@ -271,6 +273,9 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
         (Some(from), to, None) | (None, Some(from), to @ None) => (own(from), to.map(own)),
         _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
     };
+    for reference in [Some(&from), to.as_ref()] {
+        explain_time(client, namespace, (name, reference.map(String::as_str))).await;
+    }
     if to.is_none() {
         Box::pin(scan_now(client, namespace, name)).await?;
     }

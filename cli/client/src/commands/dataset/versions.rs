@@ -10,7 +10,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::common::{name_and_version, path, scan_now};
+use super::common::{explain_time, name_and_version, path, scan_now};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::objects;
@@ -85,6 +85,7 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     | Command::Untag { target, .. }
     | Command::Rollback { target, .. }) = command;
     let (name, version) = name_and_version(&target.dataset, None)?;
+    explain_time(client, target.namespace.of(client), (name, version)).await;
     let history = History { client, name, path: path(target.namespace.of(client), name)?, output: target.output };
     match command {
         Command::Versions(_) => {
@@ -203,7 +204,9 @@ fn version_table(answer: &Value) -> Result<String> {
             Some(expiry) => format!("restore point until {expiry:.0}"),
             None => "restore point".to_owned(),
         };
+        let returned = version.gaps.last().map(|gap| format!("again from {:.0}", gap.until)).unwrap_or_default();
         let states = [
+            (!returned.is_empty(), returned.as_str()),
             (info.current, "current"),
             (info.held, "rolled back"),
             (version.in_use, "in use"),

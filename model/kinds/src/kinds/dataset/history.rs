@@ -1,5 +1,7 @@
 //! ⑧ A dataset's versions, with their restore points and their lineage.
 
+use std::ops::RangeInclusive;
+
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,9 @@ pub struct Version {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::schema::Time>")]
     pub replaced_time: Option<Timestamp>,
+    /// The times in which other versions were current before the dataset returned to this one, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Gap>,
     /// The root of the version's manifest. The first copy of the version replaces it by the root of a manifest with
     /// digests.
     pub root: String,
@@ -52,6 +57,16 @@ pub struct Version {
     /// The jobs that wrote the version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub made_by: Vec<Producer>,
+}
+
+/// A time between two periods in which a version was current.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Gap {
+    #[schemars(with = "crate::schema::Time")]
+    pub from: Timestamp,
+    #[schemars(with = "crate::schema::Time")]
+    pub until: Timestamp,
 }
 
 /// A manifest of a version's files with all digests that are known. Only the catalog reads it. It is not a name of the
@@ -118,6 +133,26 @@ pub fn listing_hash(root: &str) -> String {
 }
 
 impl Version {
+    /// Beyond this many gaps, the oldest periods between them are forgotten.
+    const MAX_GAPS: usize = 16;
+
+    /// Records that the dataset has returned to this version after a gap.
+    pub fn add_gap(&mut self, gap: Gap) {
+        self.gaps.push(gap);
+        if self.gaps.len() > Self::MAX_GAPS {
+            self.gaps[0].until = self.gaps.remove(1).until;
+        }
+    }
+
+    /// The periods in which the version was current, oldest first. The last one of the current version never ends.
+    pub fn periods(&self, is_current: bool) -> impl Iterator<Item = RangeInclusive<Timestamp>> {
+        // A pass may copy a state of the sources that is already past when the pass ends.
+        let last_start = self.gaps.last().map_or(self.time, |gap| gap.until);
+        let last_end = self.replaced_time.unwrap_or(if is_current { Timestamp::MAX } else { last_start });
+        let starts = std::iter::once(self.time).chain(self.gaps.iter().map(|gap| gap.until));
+        starts.zip(self.gaps.iter().map(|gap| gap.from).chain([last_end])).map(|(start, end)| start..=end)
+    }
+
     /// The manifest of this version that has the most digests.
     #[must_use]
     pub fn digests(&self) -> KnownDigests {

@@ -1,5 +1,7 @@
 //! ① The references that name a version: a number, a tag, a root or a time.
 
+use std::fmt;
+
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, civil};
 use thiserror::Error;
@@ -12,6 +14,8 @@ use crate::names::printable;
 /// The minimum number of digits that a reference needs to count as the prefix of a root.
 pub const MIN_ROOT_PREFIX: usize = 6;
 const MAX_REFERENCE_BYTES: usize = 128;
+/// How far a client's clock may be ahead of the hub's.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
 /// Why a reference names no version. The text continues a sentence that begins with the dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -26,6 +30,11 @@ pub enum UnknownVersion {
     Ambiguous(String),
     #[error("has no version from {asked:.0} or before: its oldest is from {oldest:.0}")]
     TooEarly { asked: Timestamp, oldest: Timestamp },
+    #[error(
+        "has no version from {asked:.0}, which is in the future: it is {now:.0} now, and a time is in UTC unless it has an \
+         offset, as in 2026-12-30T08:00+09:00"
+    )]
+    Future { asked: Timestamp, now: Timestamp },
 }
 
 /// The version that `reference` names by its number, a tag, or a prefix of its root.
@@ -50,27 +59,53 @@ pub(super) fn by_name<'a>(versions: &'a [Version], reference: &str) -> Result<&'
     }
 }
 
-/// The newest version from `time` or earlier whose files are still stored. If there is none, returns the version that
-/// was current at `time`.
+/// The version that a time selects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Selection<'a> {
+    pub time: Timestamp,
+    pub version: &'a Version,
+    /// The version that was current at that time, if the history has it.
+    pub current_then: Option<&'a Version>,
+}
+
+impl fmt::Display for Selection<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { time, version, current_then } = self;
+        write!(f, "{time:.0} (UTC) selects version {} of {:.0}, ", version.number, version.time)?;
+        match current_then.map(|then| then.number) {
+            Some(number) if number == version.number => write!(f, "which was current then"),
+            Some(number) => write!(f, "the nearest earlier one that is kept: version {number} was current then"),
+            None => write!(f, "the nearest earlier one: the version that was current then has left the history"),
+        }
+    }
+}
+
+/// Of the versions whose files are still stored, selects the one that was current at `time` or last before. If there
+/// is none, selects among all versions. `current` is the number of the version that is current `now`.
 pub(super) fn by_time(
     versions: &[Version],
+    (current, now): (u64, Timestamp),
     time: Timestamp,
     is_stored: impl Fn(&Version) -> bool,
-) -> Result<&Version, UnknownVersion> {
-    // Version lists show whole seconds. Compare whole seconds too, so that a time copied from a list selects that
-    // version.
-    let existed = |it: &&Version| match time.subsec_nanosecond() {
-        0 => it.time.as_second() <= time.as_second(),
-        _ => it.time <= time,
+) -> Result<Selection<'_>, UnknownVersion> {
+    if time.duration_since(now) > CLOCK_SKEW {
+        return Err(UnknownVersion::Future { asked: time, now });
+    }
+    // Version lists show whole seconds. A time that is copied from a list must select that version.
+    let rest_of_second = SignedDuration::from_nanos(if time.subsec_nanosecond() == 0 { 999_999_999 } else { 0 });
+    let latest = time.checked_add(rest_of_second).unwrap_or(time);
+    let ranked = versions.iter().filter_map(|version| {
+        let period = version.periods(version.number == current).filter(|period| *period.start() <= latest).last()?;
+        Some((version, (latest.min(*period.end()), *period.start(), version.number)))
+    });
+    let Some((version, _)) = ranked.clone().max_by_key(|(version, rank)| (is_stored(version), *rank)) else {
+        return Err(match versions.iter().map(|it| it.time).min() {
+            Some(oldest) => UnknownVersion::TooEarly { asked: time, oldest },
+            None => UnknownVersion::NotFound(format!("{time:.0}")),
+        });
     };
-    let rank = |it: &&Version| {
-        let last_current = it.replaced_time.map_or(time, |replaced| replaced.min(time));
-        (is_stored(it), last_current, it.time, it.number)
-    };
-    versions.iter().filter(existed).max_by_key(rank).ok_or_else(|| match versions.iter().map(|it| it.time).min() {
-        Some(oldest) => UnknownVersion::TooEarly { asked: time, oldest },
-        None => UnknownVersion::NotFound(format!("{time:.0}")),
-    })
+    let current_then = ranked.filter(|(_, (end, ..))| *end == latest).max_by_key(|(_, rank)| *rank);
+    Ok(Selection { time, version, current_then: current_then.map(|(version, _)| version) })
 }
 
 /// The time that `2026-12-30`, `2026-12-30T08:00` or `2026-12-30T08:00:00+01:00` names. Without an offset it is in UTC.
@@ -84,7 +119,8 @@ fn absolute_time(reference: &str) -> Option<Timestamp> {
 }
 
 /// The time that a reference names: an absolute one, `yesterday`, or a duration such as `2h-ago`.
-pub(super) fn time(reference: &str, now: Timestamp) -> Option<Timestamp> {
+#[must_use]
+pub fn time(reference: &str, now: Timestamp) -> Option<Timestamp> {
     let age = match reference {
         "yesterday" => Some(SignedDuration::from_hours(24)),
         _ => reference.strip_suffix("-ago").and_then(parse_duration),
@@ -143,6 +179,7 @@ pub fn validate_reference(reference: &str, at: &Path, errors: &mut FieldErrors) 
 
 #[cfg(test)]
 mod tests {
+    use super::super::history::Gap;
     use super::*;
 
     #[test]
@@ -195,16 +232,26 @@ mod tests {
             replaced_time: replaced.map(at),
             ..Version::default()
         };
-        // Version 1 is current again from the 40th second on.
-        let versions = [version(1, 10_000, None), version(2, 20_500, Some(30_000)), version(3, 30_000, Some(40_000))];
-        let number = |time, unstored: &[u64]| {
-            by_time(&versions, at(time), |it| !unstored.contains(&it.number)).map(|version| version.number)
-        };
-        for (time, expected) in [(10_000, 1), (20_000, 2), (20_400, 1), (29_000, 2), (35_000, 3), (45_000, 1)] {
+        // Version 1 is current again from the 40th second on, and version 2 was so from the 33rd to the 34th.
+        let gap = |from, until| vec![Gap { from: at(from), until: at(until) }];
+        let versions = [
+            Version { gaps: gap(20_500, 40_000), ..version(1, 10_000, None) },
+            Version { gaps: gap(30_000, 33_000), ..version(2, 20_500, Some(34_000)) },
+            Version { gaps: gap(33_000, 34_000), ..version(3, 30_000, Some(40_000)) },
+        ];
+        let select =
+            |time, unstored: &[u64]| by_time(&versions, (1, at(50_000)), at(time), |it| !unstored.contains(&it.number));
+        let number = |time, unstored: &[u64]| select(time, unstored).map(|it| it.version.number);
+        let times =
+            [(10_000, 1), (20_000, 2), (20_400, 1), (29_000, 2), (31_000, 3), (33_500, 2), (35_000, 3), (45_000, 1)];
+        for (time, expected) in times {
             assert_eq!(number(time, &[]), Ok(expected), "{time}");
+            assert!(select(time, &[]).unwrap().to_string().ends_with("which was current then"));
         }
-        assert_eq!((number(35_000, &[1, 3]), number(35_000, &[1, 2, 3])), (Ok(2), Ok(3)));
+        assert_eq!((number(35_000, &[3]), number(35_000, &[1, 2, 3])), (Ok(2), Ok(3)));
+        assert!(select(35_000, &[3]).unwrap().to_string().ends_with("kept: version 3 was current then"));
         assert_eq!(number(9_000, &[]), Err(UnknownVersion::TooEarly { asked: at(9_000), oldest: at(10_000) }));
+        assert_eq!(number(3_600_000, &[]), Err(UnknownVersion::Future { asked: at(3_600_000), now: at(50_000) }));
     }
 
     #[test]
