@@ -24,7 +24,7 @@ fn far_store(files: usize) -> (Up, MemoryS3, Line) {
 }
 
 #[test]
-fn parallelism_bounds_the_connections_and_a_change_costs_six_requests() {
+fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     let (up, store, line) = far_store(60);
     up.api.fluvial(&["sync", "d", "--to=far", "--parallelism=1", "--wait"]).unwrap();
     // Four files, each of which may open a connection and then find another one free.
@@ -36,8 +36,8 @@ fn parallelism_bounds_the_connections_and_a_change_costs_six_requests() {
     fs::write(up.folder().join("source/7"), "changed").unwrap();
     up.api.fluvial(&["sync", "d", "--to=far", "--wait"]).unwrap();
     up.api.until_described("d");
-    // The claim is read and written, and the description is written.
-    assert_eq!(store.take_requests(), Requests { list: 2, get: 1, put: 3, ..Requests::default() });
+    // The claim is read and written, and the description is listed and written.
+    assert_eq!(store.take_requests(), Requests { list: 3, get: 1, put: 3, ..Requests::default() });
     assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
 }
 

@@ -83,8 +83,8 @@ fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     assert_eq!(source.take_requests(), Requests { list: 6, get: 2, ..Requests::default() });
     api.until_described("set");
     let asked = target.take_requests();
-    // Two files, the claim and the description are written.
-    assert!(asked.list == 0 && asked.put == 4 && asked.total() < 20, "{asked:?}");
+    // Two files, the claim and the description are written. Only the entries of the description are listed.
+    assert!(asked.list == 1 && asked.put == 4 && asked.total() < 20, "{asked:?}");
     let mirrored = ["0007", "new/one", "old/last"].map(|key| target.get_object("copies", &format!("set/{key}")));
     assert_eq!(mirrored, [Some("changed".into()), Some("new".into()), None]);
     let status = &api.get("dataset", "set").unwrap()["status"];

@@ -109,9 +109,9 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     old.put_object("lake", "data/0", b"second");
     run(api, "sync d --to new --wait", 0, "1 changed");
     api.until_described("d");
-    // An idle sync makes one listing. One change takes six requests: two listings, the object, reading and writing the
-    // claim, and the description.
-    assert_eq!((idle, line.take_requests()), (1, 6));
+    // An idle sync makes one listing. One change takes seven requests: two listings, the object, reading and writing the
+    // claim, and listing and writing the description.
+    assert_eq!((idle, line.take_requests()), (1, 7));
 
     run(api, "dataset tag d paper", 0, "kept in new");
     new.put_object("lake", "data/1", b"wrong");

@@ -377,8 +377,9 @@ impl Records {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
         let claim = &self.token.claim;
         if update.number > 0 {
-            // Another source or fleet may have described the directory of a plain copy since, or it may have been deleted.
-            if claim.is_plain() && description::has_lost_series(&self.storage, claim, update).await? {
+            // The Storage may have returned to an older state, and another source or fleet may have described the
+            // directory of a plain copy.
+            if description::has_lost_entries(&self.storage, claim, update).await? {
                 return Ok(Comparison::Behind);
             }
             return description::write(&self.storage, claim, update, blocks, fetch).await.map(|()| Comparison::Agrees);

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 
 use self::object::{MAX_OBJECT_BYTES, Object, PART_BYTES};
 use crate::backend::local::blocking;
-use crate::backend::{Attributes, StorageBackend, if_present};
+use crate::backend::{Attributes, StorageBackend};
 use crate::records::listing::for_each_file;
 use crate::{BlockStore, Location, TransferError};
 
@@ -225,12 +225,25 @@ pub(crate) async fn write(
     entry.put(None, &head).await
 }
 
-/// Whether the Storage lacks the first entry of the series that an update continues.
-pub(crate) async fn has_lost_series(storage: &Location, claim: &Claim, update: &Update) -> Result<bool, TransferError> {
-    let backend = storage.open_in_place()?;
-    let name = format!("{}/{}/0", directory(&key(&claim.path)), Series::new(claim, update.series));
-    let path = Entry { backend: &*backend, name }.path(None)?;
-    Ok(if_present(backend.stat(&path).await)?.is_none())
+/// The numbers of the entries of a series.
+async fn entries(storage: &Location, key: &str, series: &Series) -> Result<BTreeSet<u32>, TransferError> {
+    let mut numbers = BTreeSet::new();
+    for_each_file(&below(storage, &format!("{}/{series}", directory(key))), |found| {
+        numbers.extend(found.path.as_str().parse::<u32>().ok().filter(|number| *number < MAX_ENTRIES));
+        true
+    })
+    .await?;
+    Ok(numbers)
+}
+
+/// Whether the Storage lacks any of the entries that an update continues.
+pub(crate) async fn has_lost_entries(
+    storage: &Location,
+    claim: &Claim,
+    update: &Update,
+) -> Result<bool, TransferError> {
+    let stored = entries(storage, &key(&claim.path), &Series::new(claim, update.series)).await?;
+    Ok(!(0..update.number).all(|number| stored.contains(&number)))
 }
 
 /// Some of the series at the path of a claim that `selects` accepts.
@@ -307,7 +320,11 @@ pub async fn read(
         {
             Some(Ok(text)) => stored.text = Some(text),
             Some(Err(why)) => return Ok(Stored { damage: Some(why), ..stored }),
-            None => break,
+            None => {
+                let has_later = entries(storage, key, series).await?.last().is_some_and(|last| *last > number);
+                stored.damage = has_later.then(|| format!("entry {number} of its description is missing"));
+                break;
+            }
         }
     }
     Ok(stored)
@@ -364,6 +381,12 @@ mod tests {
         for root in [first, second] {
             assert_eq!(walk(root, read_blocks.getter()).map(Result::unwrap).count() as u64, FILES + 20);
         }
+        let next = update(5, 3, &[second], &[second]);
+        assert!(!has_lost_entries(&storage, &claim, &Update { number: 2, ..next.clone() }).await.unwrap());
+        assert!(has_lost_entries(&storage, &claim, &next).await.unwrap());
+        write(&storage, &claim, &next, &blocks, &fetch).await.unwrap();
+        let stored = read(&storage, &key("d"), &series, &read_blocks).await.unwrap();
+        assert_eq!(stored.damage.as_deref(), Some("entry 2 of its description is missing"));
         fs::write(all.join(format!("{series}/1")), "cut off").unwrap();
         let stored = read(&storage, &key("d"), &series, &read_blocks).await.unwrap();
         assert_eq!((stored.text.as_deref(), stored.damage.is_some()), (Some("0"), true));

@@ -119,7 +119,7 @@ fn follow(inputs: &Inputs<'_>, home: &Home, storage: &Storage, known: &mut Descr
     let message = match report {
         Some(Report::Claim(report)) => match &report.problem {
             Some(problem) => format!("{}: {}", problem.reason, problem.message),
-            // The series is gone from the Storage, so a new one begins.
+            // Entries of the series are gone from the Storage, so a new one begins.
             None if report.is_behind && write.entry.number > 0 => return known.written = None,
             None if report.is_missing => "its claim and its files are gone".to_owned(),
             None => return (known.written, known.failure) = (Some(write.entry), None),

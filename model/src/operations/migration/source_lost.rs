@@ -123,10 +123,19 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
         let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
         return Err(state.fail(Reason::ForeignFiles, message));
     }
-    Ok(match report.failed {
+    let mut remark = match report.failed {
         0 => String::new(),
         _ => format!("; lost and left out: {}; `fluvial op report {name}` lists them", report.line()),
-    })
+    };
+    if report.count(FileReason::Foreign) > 0 {
+        state.status.operation.report = checked.report;
+        remark += &format!(
+            "; {} other files or directories at its path are not of that version, and stay out of the dataset: `fluvial op \
+             report {name}` lists them",
+            report.count(FileReason::Foreign)
+        );
+    }
+    Ok(remark)
 }
 
 /// Makes the verified copy the source.
