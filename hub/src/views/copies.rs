@@ -5,7 +5,7 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::access::ActionTarget;
-use fluvial_model::copies::homes::{self, Filter, Refusal};
+use fluvial_model::copies::homes::{self, Filter, Refusal, RemovalOptions};
 use fluvial_model::grants::Need;
 use fluvial_model::kinds::{Cluster, ClusterState, DATA_GROUP, Dataset};
 use fluvial_model::resource::Resource as _;
@@ -22,7 +22,7 @@ use crate::audit::{AuditAction, Origin};
 use crate::objects::Stored;
 use crate::status::ApiError;
 
-/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&dryRun=`. Each copy leaves `status.homes` when its files are
+/// `DELETE datasets/NAME/copies?storage=&cluster=&check=&allowLoss=&dryRun=`. Each copy leaves `status.homes` when its files are
 /// gone. If the removal is refused later, `status.removal.refusal` says why. With `check=true` the removal stops once
 /// it is approved, which `status.removal.approvedTime` shows.
 pub(super) async fn remove(
@@ -36,7 +36,9 @@ pub(super) async fn remove(
     let refused = |message: String| ApiError::Conflict { subject: subject(&name), message };
     let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
     let Stored { object: mut dataset, revision } = found.ok_or_else(|| ApiError::NotFound(subject(&name)))?;
-    let chosen = homes::remove(&mut dataset, filter, options.text("check") == Some("true"), state.issuer.clock.now())
+    let is_set = |name| options.text(name).map(|value| value == "true");
+    let how = RemovalOptions { check_only: is_set("check") == Some(true), allow_loss: is_set("allowLoss") };
+    let chosen = homes::remove(&mut dataset, filter, how, state.issuer.clock.now())
         .map_err(|refusal| refused(refusal.to_string()))?;
     for home in &chosen {
         // Require a connected cluster. Otherwise the files would be deleted unexpectedly, whenever it reconnects.

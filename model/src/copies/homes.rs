@@ -65,6 +65,13 @@ pub struct Filter<'a> {
     pub cluster: Option<&'a str>,
 }
 
+/// How copies are to be removed. See [`Removal`] for the fields.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RemovalOptions {
+    pub check_only: bool,
+    pub allow_loss: Option<bool>,
+}
+
 impl Filter<'_> {
     fn matches(self, home: &Home) -> bool {
         self.storage.is_none_or(|name| name == home.storage) && self.cluster.is_none_or(|name| name == home.cluster)
@@ -110,7 +117,7 @@ pub enum Refusal {
 pub fn remove(
     dataset: &mut Dataset,
     filter: Filter<'_>,
-    check_only: bool,
+    RemovalOptions { check_only, allow_loss }: RemovalOptions,
     now: Timestamp,
 ) -> Result<Vec<Home>, Refusal> {
     let Some(mut status) = dataset.status.clone() else { return Ok(Vec::new()) };
@@ -130,7 +137,8 @@ pub fn remove(
         check_versions(dataset, &status, &leaving)?;
     }
     let copies: Vec<String> = leaving.iter().map(Home::id).collect();
-    let is_same = |earlier: &&Removal| earlier.copies == copies && earlier.is_all == is_all;
+    let is_same =
+        |earlier: &&Removal| (&earlier.copies, earlier.is_all, earlier.allow_loss) == (&copies, is_all, allow_loss);
     let is_recent = |time: Timestamp| now.duration_since(time) <= VERIFICATION_VALIDITY;
     let is_fresh = |time: Timestamp| earlier.as_ref().is_some_and(|it| time > it.requested_time) && is_recent(time);
     let is_approved = earlier.as_deref().filter(is_same).is_some_and(|earlier| {
@@ -153,7 +161,16 @@ pub fn remove(
         let stands_in = |home: &Home| is_fresh(home.verified_time) || verified.contains(&home.id());
         let needs_scan = !is_all && !substitutes(&status, &leaving).any(stands_in);
         let scan = if needs_scan { status.scan.request() } else { 0 };
-        let removal = Removal { copies, scan, requested_time: now, is_all, verified, check_only, ..Removal::default() };
+        let removal = Removal {
+            copies,
+            scan,
+            requested_time: now,
+            is_all,
+            verified,
+            check_only,
+            allow_loss,
+            ..Removal::default()
+        };
         status.removal = Some(Box::new(removal));
     }
     dataset.status = Some(status);
@@ -198,7 +215,13 @@ pub(crate) fn check_removal(
     } else if let Some(AtStake { version, keepers, .. }) = unverified(dataset, status, &leaving, &removal) {
         (format!("no copy that stays is known to still have {}", kept::label(version)), Some(keepers))
     } else {
-        return Some(PendingRemoval { leaving, requested_time: removal.requested_time });
+        match check_loss(status, &leaving, &removal) {
+            Ok(loss) => {
+                status.removal.iter_mut().for_each(|stored| stored.loss.clone_from(&loss));
+                return Some(PendingRemoval { leaving, requested_time: removal.requested_time });
+            }
+            Err(refusal) => (refusal, None),
+        }
     };
     removal.verify = stand_ins.iter().flat_map(|homes: &Vec<&Home>| homes).map(|home| home.storage.clone()).collect();
     removal.refusal = Some(match (removal.verify.first(), stand_ins) {
@@ -213,6 +236,34 @@ pub(crate) fn check_removal(
     });
     status.removal = Some(removal);
     None
+}
+
+/// Names the versions that only the `leaving` copies have, as their own or as restore points.
+///
+/// # Errors
+/// If the request does not allow their loss.
+fn check_loss(status: &DatasetStatus, leaving: &[Home], removal: &Removal) -> Result<Option<String>, String> {
+    let is_leaving = |version: &Version, home: &Home| {
+        home.has_files_of(version) && (version.restore_point.is_some() || version.has_root(&home.root))
+    };
+    let stays = |version: &Version| {
+        let mut staying = status.homes.iter().filter(|home| !leaving.contains(home));
+        staying.any(|home| home.supplies(version) || (home.outage.is_none() && version.has_root(&home.root)))
+            || status.version_at_sources() == Some(version)
+    };
+    let is_lost = |version: &&Version| leaving.iter().any(|home| is_leaving(version, home)) && !stays(version);
+    let lost: Vec<&Version> = status.versions.iter().rev().filter(is_lost).collect();
+    if removal.is_all || lost.is_empty() {
+        return Ok(None);
+    }
+    let names = kept::describe(status, &Vec::from_iter(lost.iter().map(|version| version.root.clone())));
+    if removal.allow_loss.unwrap_or_else(|| lost.iter().all(|version| version.restore_point.is_none())) {
+        return Ok(Some(names));
+    }
+    Err(format!(
+        "it is the last copy of {names}, and the source has changed since; compare them with `fluvial dataset diff`, and sync \
+         what you need to another Storage, or give it up with --allow-loss"
+    ))
 }
 
 /// Records why the pending removal request is refused.
@@ -433,7 +484,8 @@ mod tests {
     fn the_only_copy_and_copies_in_use_are_not_removed() {
         let mut dataset = Dataset::new("default", "d", DatasetSpec::default());
         dataset.status = Some(status(&["one", "two"]));
-        let remove = |dataset: &mut Dataset, filter| remove(dataset, filter, false, Timestamp::UNIX_EPOCH);
+        let remove =
+            |dataset: &mut Dataset, filter| remove(dataset, filter, RemovalOptions::default(), Timestamp::UNIX_EPOCH);
         let of = |storage| Filter { storage: Some(storage), cluster: None };
         assert_eq!(remove(&mut dataset, of("other")), Ok(Vec::new()));
         assert_eq!(remove(&mut dataset, of("one")).unwrap().len(), 1);

@@ -83,7 +83,7 @@ impl Loss<'_> {
                 format!("wait until its time as a restore point is over at {expiry:.0}, or lower the rule's --keep")
             }
             (Duty::RestorePoint | Duty::Unmoved, _) => {
-                "give it up with `fluvial storage delete --remove-copies`".to_owned()
+                "give it up with `fluvial storage delete --remove-copies --allow-loss`".to_owned()
             }
         }
     }

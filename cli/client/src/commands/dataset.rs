@@ -72,12 +72,15 @@ pub enum Command {
     Unshare(share::Arguments),
     /// Replace the sources of a dataset, their options, filters or credentials.
     SetSource(change::SetSource),
-    /// Remove a dataset's copy from one Storage, once its source or another copy is known to have the files.
+    /// Remove a dataset's copy from one Storage, once its source or another copy is known to have its versions.
     RemoveCopy {
         name: String,
         /// The Storage that has the copy.
         #[arg(long, value_name = "STORAGE")]
         from: String,
+        /// Remove it even if it is the last copy of an earlier version or a restore point.
+        #[arg(long)]
+        allow_loss: bool,
         #[command(flatten)]
         namespace: Namespace,
         /// How long to wait; the removal continues afterwards.
@@ -197,10 +200,10 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let client = client::connect(kubeconfig).await?;
             report::print(&client, &[path(namespace.of(&client), &name)?], output).await
         }
-        Command::RemoveCopy { name, from, namespace, timeout } => {
+        Command::RemoveCopy { name, from, allow_loss, namespace, timeout } => {
             let client = client::connect(kubeconfig).await?;
             let namespace = in_path("namespace", namespace.of(&client))?;
-            Box::pin(delete::copies::remove_from(&client, namespace, &name, &from, timeout)).await
+            Box::pin(delete::copies::remove_from(&client, namespace, &name, &from, allow_loss, timeout)).await
         }
         Command::Rescan(arguments) => rescan(&client::connect(kubeconfig).await?, arguments).await,
     }

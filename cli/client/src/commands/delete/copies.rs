@@ -38,6 +38,9 @@ pub(crate) struct CopyOptions {
     /// First remove the dataset copies that the deletion would leave in Storages. Sources are not touched.
     #[arg(long)]
     remove_copies: bool,
+    /// With --remove-copies: remove a copy even if it is the last one of a restore point.
+    #[arg(long, conflicts_with = "keep_copies")]
+    allow_loss: bool,
 }
 
 /// The object that is about to be deleted.
@@ -107,7 +110,10 @@ impl CopyOptions {
         }
         let not_deleted = || format!("{} \"{}\" is not deleted", target.kind, target.name);
         let filter = matches!(target.kind, "storage" | "cluster").then_some((target.kind, target.name));
-        remove(client, &copies, &sql, filter, timeout).await.with_context(not_deleted).map(drop)
+        remove(client, &copies, &sql, (filter, self.allow_loss.then_some(true)), timeout)
+            .await
+            .with_context(not_deleted)
+            .map(drop)
     }
 }
 
@@ -117,6 +123,7 @@ pub(crate) async fn remove_from(
     namespace: &str,
     dataset: &str,
     storage: &str,
+    allow_loss: bool,
     timeout: Duration,
 ) -> Result<()> {
     let homes = objects::require::<Dataset>(client, namespace, dataset).await?.status.unwrap_or_default().homes;
@@ -129,7 +136,8 @@ pub(crate) async fn remove_from(
         "select namespace, dataset, uri, bytes from homes where namespace = '{namespace}' and dataset = '{dataset}' and \
          storage = '{storage}' order by uri"
     );
-    if remove(client, &list(client, &sql).await?, &sql, Some(("storage", storage)), timeout).await? == 0 {
+    let options = (Some(("storage", storage)), Some(allow_loss));
+    if remove(client, &list(client, &sql).await?, &sql, options, timeout).await? == 0 {
         bail!("the copy in Storage \"{storage}\" is the source of dataset \"{dataset}\" since a cutover, so it stays");
     }
     Ok(())
@@ -140,10 +148,10 @@ async fn remove(
     client: &Client,
     copies: &[Row],
     sql: &str,
-    filter: Option<(&str, &str)>,
+    (filter, allow_loss): (Option<(&str, &str)>, Option<bool>),
     timeout: Duration,
 ) -> Result<usize> {
-    let mut removal = Removal { client, filter, sql, timeout, removing: BTreeSet::new() };
+    let mut removal = Removal { client, filter, allow_loss, sql, timeout, removing: BTreeSet::new() };
     removal.run(copies).await?;
     let removing = removal.removing;
     for copy in copies.iter().filter(|copy| removing.contains(&copy.uri)) {
@@ -194,6 +202,7 @@ struct Removal<'a> {
     client: &'a Client,
     /// The Storage or the cluster that the removal is limited to, as a query parameter.
     filter: Option<(&'a str, &'a str)>,
+    allow_loss: Option<bool>,
     sql: &'a str,
     timeout: Duration,
     /// The URIs of the copies that the hub has agreed to remove. A copy that has become its dataset's source is not
@@ -226,7 +235,8 @@ impl Removal<'_> {
             Stage::Remove => None,
         };
         let path = format!("{}/copies", objects::path(&Dataset::INFO, namespace, Some(name)));
-        let path = client::with_query(&path, self.filter.into_iter().chain(option));
+        let loss = self.allow_loss.map(|is_allowed| ("allowLoss", if is_allowed { "true" } else { "false" }));
+        let path = client::with_query(&path, self.filter.into_iter().chain(option).chain(loss));
         let call = client::Call { method: Method::DELETE, path: &path, content: None, accept: client::JSON };
         let answer: Accepted =
             serde_json::from_slice(&client::bytes(self.client, call).await?).context("reading the hub's answer")?;
@@ -274,6 +284,9 @@ impl Removal<'_> {
                     deadline = Instant::now() + self.timeout;
                 }
                 removal if stage == Stage::Check && removal.is_none_or(|it| it.approved_time.is_some()) => {
+                    if let Some(loss) = removal.and_then(|it| it.loss.as_deref()) {
+                        eprintln!("warning: {uri} is the last copy of {} of dataset {name}", output::plain(loss));
+                    }
                     return Ok(());
                 }
                 _ => {}
