@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use fluvial_base::archive::Restores;
 use fluvial_base::file_report::FileReason;
-use fluvial_base::manifest::{Aspect, Built, Change, RelativePath, Root, TreeBuilder, diff};
+use fluvial_base::manifest::{Aspect, Built, Change, File, Item, RelativePath, Root, TreeBuilder, diff, lookup};
 use fluvial_base::transfer::{Changes, Limit};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
 use crate::flow::{End, Flow, Step};
 use crate::gate::{Gate, Intent, Permit};
-use crate::kept::{Inventory, Keeper};
+use crate::kept::Keeper;
 use crate::records::journal::{Journal, Stage};
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::version::lacks_digests;
@@ -235,8 +235,8 @@ async fn plan_and_apply(
         if !job.is_read_only() {
             directories::restrict(shared).await?;
         }
-        let report = shared.blocking(move |shared| report(shared, None, changes, None)).await?;
-        return Ok(CopyReport { inventory: inventory(shared, job.source_root).await?, ..report });
+        let mut report = shared.blocking(move |shared| report(shared, None, changes, None)).await?;
+        return Box::pin(check_kept(shared, job.source_root, &mut report)).await.map(|()| report);
     }
 
     shared.meter.phase(Phase::Verifying);
@@ -251,7 +251,7 @@ async fn plan_and_apply(
     let (mut report, verified) = shared.blocking(verify).await?;
     report.restores = restores;
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
-        report.inventory = inventory(shared, Some(report.root)).await?;
+        Box::pin(check_kept(shared, Some(report.root), &mut report)).await?;
     }
     shared.meter.phase(Phase::Finishing);
     commit(shared, &report).await?;
@@ -306,10 +306,25 @@ fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, Transfer
     })
 }
 
-/// Finds out which kept versions are still complete, given `base`, the manifest of the target.
-async fn inventory(shared: &Shared, base: Option<Root>) -> Result<Option<Inventory>, TransferError> {
-    let Some((keeper, base)) = shared.keeper.as_ref().zip(base) else { return Ok(None) };
-    Box::pin(keeper.inventory(&*shared.target, base, shared.job.mode == Mode::Check)).await.map(Some)
+/// Finds out which kept versions are still complete, given `root`, the manifest of the target, and whether the pass has
+/// brought a file that only its digest tells from a kept one.
+async fn check_kept(shared: &Shared, root: Option<Root>, report: &mut CopyReport) -> Result<(), TransferError> {
+    let (job, Some((keeper, root))) = (&shared.job, shared.keeper.as_ref().zip(root)) else { return Ok(()) };
+    let stored = keeper.list().await?;
+    report.inventory = Some(keeper.inventory(&*shared.target, &stored, root, job.mode == Mode::Check).await?);
+    let Mode::Mirror { previous: Some(previous), .. } = job.mode else { return Ok(()) };
+    let Some(path) = keeper.first_rewritten(&stored, root, previous).await? else { return Ok(()) };
+    report.has_rewrites = true;
+    let Some((version, file)) = job.source_root.zip(RelativePath::parse(&path).ok()) else { return Ok(()) };
+    // The hub would record the copy under the version's own manifest, whose readers would get the kept file.
+    if matches!(lookup(version, &file, &shared.blocks.getter()), Ok(Some(Item::File(File { digest: None, .. })))) {
+        let what = format!(
+            "{path:?} has no digest in this version, and the copy keeps other contents of the same size and time: sync \
+             the copy from the source instead"
+        );
+        return Err(TransferError::BadJob { what });
+    }
+    Ok(())
 }
 
 /// Carries out the planned writes. Returns whether there were any.

@@ -1,8 +1,8 @@
 //! Implements [`CopyJob::server_side`](super::CopyJob::server_side): the store itself copies those files of a mirror
 //! whose copies it can verify. The agent never reads these files, so they get no digest.
 //!
-//! Invariant: a file without a digest never replaces a file with other contents but the same size and time. Nothing
-//! would tell the two versions apart, so such a file is transferred through the agent.
+//! Invariant: a file without a digest never has the path, size and time of a file with another checksum that the mirror
+//! has or has set aside. Nothing would tell the two apart, so such a file is transferred through the agent.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,6 +72,11 @@ impl Shared {
         else {
             return Ok(None);
         };
+        if let Some(keeper) = self.keeper.as_ref().filter(|_| file.digest.is_none())
+            && keeper.has_other_object(&row.path, file, &tag).await?
+        {
+            return Ok(None);
+        }
 
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         let may_use_parts = file.size > self.target.part_limits().smallest;
@@ -156,6 +161,12 @@ impl Shared {
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
         let Some(there) = candidates.there.as_ref().filter(|there| there.size() == file.size) else { return Ok(false) };
+        if let Some(done) = candidates.in_previous.as_ref().filter(|done| done.entry == row.entry)
+            && let Some(bucket) = Objects::behind(&*self.target)
+            && bucket.has_other_md5(&row.path, &there.tag, &done.target_tag).await?
+        {
+            return Ok(false);
+        }
         let _slot = self.flow.admit(Load::File, file.size.min(self.job.part_size)).await?;
         match has_contents(&*self.target, &row.path, &there.tag, file).await {
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(false),

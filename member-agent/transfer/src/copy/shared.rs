@@ -217,8 +217,7 @@ impl Shared {
         if !self.at_target.get(path)?.is_some_and(|there| matches!(there.entry, Entry::File(_))) {
             return Ok(());
         }
-        let recorded = self.journal.done_file(&self.job.id, path)?;
-        let recorded = if self.job.rereads() { None } else { recorded };
+        let recorded = (self.journal.done_file(&self.job.id, path)?, !self.job.rereads());
         Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
     }
 

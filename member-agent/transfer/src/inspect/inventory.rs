@@ -197,7 +197,8 @@ pub async fn compare(
     })
     .await?;
     let keep = Keep { area: below(storage, &format!("{DIRECTORY}/{area}")), roots: kept.to_vec() };
-    let inventory = Keeper::open(&keep, blocks)?.inventory(&*backend, root, false).await?;
+    let keeper = Keeper::open(&keep, blocks)?;
+    let inventory = keeper.inventory(&*backend, &keeper.list().await?, root, false).await?;
     Ok(Findings { differing, inventory })
 }
 

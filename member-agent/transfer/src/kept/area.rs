@@ -69,6 +69,14 @@ pub(super) async fn file_at(backend: &dyn Reader, path: &RelativePath) -> Result
     }
 }
 
+/// Lists an area into `file`. An area that does not exist is empty.
+pub(super) async fn list_area(backend: Arc<dyn Reader>, file: &Path) -> Result<Listing, TransferError> {
+    match Listing::of(file, &[OpenMount { path: RelativePath::root(), backend }], Detail::Tags).await {
+        Err(TransferError::NotFound { .. }) => Listing::create(file),
+        listing => listing,
+    }
+}
+
 pub(super) struct Area {
     pub(super) backend: Arc<dyn StorageBackend>,
     created: OnceCell<()>,
@@ -81,11 +89,7 @@ impl Area {
     }
 
     pub(super) async fn list(&self, file: &Path) -> Result<Listing, TransferError> {
-        let mount = OpenMount { path: RelativePath::root(), backend: self.backend.clone() };
-        match Listing::of(file, &[mount], Detail::Tags).await {
-            Err(TransferError::NotFound { .. }) => Listing::create(file),
-            listing => listing,
-        }
+        list_area(self.backend.clone(), file).await
     }
 
     async fn buffer(&self) -> Result<SemaphorePermit<'_>, TransferError> {

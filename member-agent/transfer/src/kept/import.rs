@@ -7,8 +7,10 @@ use fluvial_base::manifest::{Built, Entry, File, RelativePath, Root, TreeBuilder
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::area::{Method, Wanted};
+use super::area::{Method, Wanted, list_area};
+use super::index::has_other_key;
 use super::keeper::{Inventory, Keep, Keeper};
+use super::reader::KeptVersion;
 use crate::backend::Reader;
 use crate::gate::Permit;
 use crate::records::listing::{Listed, built};
@@ -38,10 +40,30 @@ pub fn import<'a>(
             }
             .boxed()
         };
-        let missing = keeper.first_missing(root, base, fetch).await?.or_else(|| lost.get().cloned());
+        let mut missing = keeper.first_missing(root, base, fetch).await?;
+        if let Some(from) = KeptVersion::behind(source) {
+            missing = missing.or(import_rewritten(keeper, from, base, fetch).await?);
+        }
+        let missing = missing.or_else(|| lost.get().cloned());
         Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions: vec![(root, missing)] })
     }
     .boxed()
+}
+
+/// Passes to `import` the files without digests that `from` has set aside. The file of `base` may have the same size and
+/// time as one of them, and yet other contents.
+pub(super) async fn import_rewritten<'a>(
+    keeper: &Keeper,
+    from: &KeptVersion,
+    base: Root,
+    import: impl Fn(Listed, Wanted) -> BoxFuture<'a, Result<bool, TransferError>>,
+) -> Result<Option<String>, TransferError> {
+    let stored = list_area(from.area.clone(), &keeper.index.scratch_file("origin")).await?;
+    let import_if_stored = |row: Listed, wanted: Wanted| match stored.get(&wanted.name()) {
+        Ok(Some(_)) if wanted.file.digest.is_none() => import(row, wanted),
+        found => std::future::ready(found.map(|_| true)).boxed(),
+    };
+    keeper.first_missing_of((from.root, base), has_other_key, import_if_stored).await
 }
 
 /// Imports one file, and returns whether the area has it afterwards. The file's digest is checked first, so that the

@@ -30,12 +30,12 @@ impl Needed {
     }
 }
 
-fn has_other_key(base: &Entry, wanted: &Entry) -> bool {
+pub(super) fn has_other_key(base: &Entry, wanted: &Entry) -> bool {
     base.digest() != wanted.digest() || has_other_contents(base, wanted)
 }
 
 /// Whether two entries differ in their contents. A wanted file without a digest is compared by size and time.
-fn has_other_contents(base: &Entry, wanted: &Entry) -> bool {
+pub(super) fn has_other_contents(base: &Entry, wanted: &Entry) -> bool {
     match (base, wanted) {
         (Entry::File(base), Entry::File(wanted)) if wanted.digest.is_none() => {
             (base.size, base.mtime_ns) != (wanted.size, wanted.mtime_ns)
@@ -80,10 +80,15 @@ impl Index {
         roots.iter().try_for_each(|root| self.visit_files(*root, previous.replace(*root), has_other_key, insert))
     }
 
-    /// The files of `root` whose contents `base` does not have at their paths.
-    pub(super) fn differences(&self, root: Root, base: Root) -> Result<Listing, TransferError> {
+    /// The files of `root` that `base` lacks, or that `differs` selects.
+    pub(super) fn differences(
+        &self,
+        root: Root,
+        base: Root,
+        differs: fn(&Entry, &Entry) -> bool,
+    ) -> Result<Listing, TransferError> {
         let listing = Listing::create(&self.scratch_file("differences"))?;
-        self.visit_files(root, Some(base), has_other_contents, |page| listing.put(page))?;
+        self.visit_files(root, Some(base), differs, |page| listing.put(page))?;
         Ok(listing)
     }
 

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use super::area::{Area, Method, Wanted, file_at};
-use super::index::Index;
-use crate::backend::StorageBackend;
+use super::index::{Index, has_other_contents};
 use crate::backend::local::blocking;
+use crate::backend::{Found, StorageBackend, Tag};
 use crate::records::journal::DoneFile;
 use crate::records::listing::{Listed, Listing};
 use crate::{BlockStore, Location, TransferError};
@@ -47,6 +47,8 @@ pub(crate) struct Keeper {
     roots: Vec<Root>,
     indexed: OnceCell<()>,
     lookups: AtomicUsize,
+    /// The area as it was when the run first asked [`Self::has_other_object`].
+    listed: OnceCell<Listing>,
     /// One lock for each first byte of a digest. They keep two equal files from being stored at the same time.
     locks: Vec<Mutex<()>>,
 }
@@ -60,6 +62,7 @@ impl Keeper {
             roots: keep.roots.clone(),
             indexed: OnceCell::new(),
             lookups: AtomicUsize::new(0),
+            listed: OnceCell::new(),
             locks: (0..=u8::MAX).map(|_| Mutex::new(())).collect(),
         })
     }
@@ -77,17 +80,54 @@ impl Keeper {
         self.locks[usize::from(digest.as_bytes()[0])].lock().await
     }
 
-    pub(super) async fn list(&self) -> Result<Listing, TransferError> {
+    pub(crate) async fn list(&self) -> Result<Listing, TransferError> {
         self.area.list(&self.index.scratch_file("area")).await
     }
 
+    /// Whether the key of a file without a digest is taken by an object with another checksum than `tag`. The file then
+    /// needs a digest, or readers would get that object in its place.
+    pub(crate) async fn has_other_object(
+        &self,
+        path: &RelativePath,
+        file: File,
+        tag: &Tag,
+    ) -> Result<bool, TransferError> {
+        let list = async || self.area.list(&self.index.scratch_file("area-before")).await;
+        let stored = self.listed.get_or_try_init(list).await?.get(&Wanted::at(path, file).name())?;
+        Ok(stored.is_some_and(|stored| stored.tag != *tag))
+    }
+
+    /// The first file that `root` has gained since `base` while the area, which `stored` lists, has other contents
+    /// without a digest for the same path, size and time.
+    pub(crate) async fn first_rewritten(
+        &self,
+        stored: &Listing,
+        root: Root,
+        base: Root,
+    ) -> Result<Option<String>, TransferError> {
+        if stored.page(None)?.is_empty() {
+            return Ok(None);
+        }
+        let is_unique = |row: Listed, wanted: Wanted| {
+            async move {
+                let name = Wanted::at(&row.path, File { digest: None, ..wanted.file }).name();
+                if wanted.file.digest.is_none() || stored.get(&name)?.is_none() {
+                    return Ok(true);
+                }
+                Ok(self.area.verified(&*self.area.backend, &name, &wanted.file).await?.is_some())
+            }
+            .boxed()
+        };
+        self.first_missing(root, base, is_unique).await
+    }
+
     /// Saves the copy's file in the area if a kept version has it at this path, unless its `replacement` has the same
-    /// contents. The file is read for its digest unless it is still as `recorded`.
+    /// contents. The file is read for its digest unless it is still as `recorded`, and the record `is_trusted`.
     pub(crate) async fn set_aside(
         &self,
         copy: &dyn StorageBackend,
         path: &RelativePath,
-        recorded: Option<DoneFile>,
+        (recorded, is_trusted): (Option<DoneFile>, bool),
         replacement: Option<Digest>,
         method: Method,
     ) -> Result<(), TransferError> {
@@ -103,10 +143,10 @@ impl Keeper {
             return Ok(());
         }
         let Some(found) = file_at(copy, path).await? else { return Ok(()) };
-        let entry = recorded.filter(|done| done.target_tag == found.tag).map_or(found.entry.clone(), |done| done.entry);
-        let Entry::File(file) = entry else { return Ok(()) };
+        let intact = recorded.as_ref().filter(|done| is_trusted && done.target_tag == found.tag);
+        let Entry::File(file) = *intact.map_or(&found.entry, |done| &done.entry) else { return Ok(()) };
         let undigested = Wanted::at(path, File { digest: None, ..file });
-        if needed.others.contains(&undigested.key) {
+        if needed.others.contains(&undigested.key) && !self.is_foreign(copy, &found, recorded.as_ref()).await? {
             let _lock = self.lock(undigested.key).await;
             // The copy may by now have other contents with the same size and time. They must not replace the contents
             // that the area already has.
@@ -130,6 +170,22 @@ impl Keeper {
         Ok(())
     }
 
+    /// Whether somebody else has replaced a file since it was recorded. Its size and time may be the same.
+    async fn is_foreign(
+        &self,
+        copy: &dyn StorageBackend,
+        found: &Found,
+        recorded: Option<&DoneFile>,
+    ) -> Result<bool, TransferError> {
+        let Some(done) = recorded.filter(|done| !done.target_tag.0.is_empty() && done.target_tag != found.tag) else {
+            return Ok(false);
+        };
+        match done.entry.digest() {
+            Some(digest) => Ok(self.area.digest(copy, found).await? != digest),
+            None => Ok(true),
+        }
+    }
+
     /// Whether the area has an intact copy of a file. Each file is read at most once per run. The caller must hold the
     /// lock of its key.
     pub(super) async fn has_verified(&self, wanted: Wanted) -> Result<bool, TransferError> {
@@ -149,8 +205,18 @@ impl Keeper {
         base: Root,
         has: impl Fn(Listed, Wanted) -> BoxFuture<'a, Result<bool, TransferError>>,
     ) -> Result<Option<String>, TransferError> {
+        self.first_missing_of((root, base), has_other_contents, has).await
+    }
+
+    /// Like [`Self::first_missing`], for the files that `differs` selects by their entries in `base` and in `root`.
+    pub(super) async fn first_missing_of<'a>(
+        &self,
+        (root, base): (Root, Root),
+        differs: fn(&Entry, &Entry) -> bool,
+        has: impl Fn(Listed, Wanted) -> BoxFuture<'a, Result<bool, TransferError>>,
+    ) -> Result<Option<String>, TransferError> {
         let index = self.index.clone();
-        let differences = blocking(move || index.differences(root, base)).await?;
+        let differences = blocking(move || index.differences(root, base, differs)).await?;
         let mut page = differences.page(None)?;
         while let Some(last) = page.last() {
             let ask = |row: &Listed| match Wanted::of(row) {
@@ -168,14 +234,14 @@ impl Keeper {
     }
 
     /// Checks for each version that the files in which it differs from `base`, the copy's manifest, still exist. The
-    /// area's files are read if `reads` is set, and otherwise only listed.
+    /// area's files are read if `reads` is set, and otherwise only looked up in its listing `stored`.
     pub(crate) async fn inventory(
         &self,
         copy: &dyn StorageBackend,
+        stored: &Listing,
         base: Root,
         reads: bool,
     ) -> Result<Inventory, TransferError> {
-        let stored = &self.list().await?;
         let has = |row: Listed, wanted: Wanted| {
             async move {
                 let _lock = self.lock(wanted.key).await;

@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::area::{Method, Wanted, name_of};
+use super::import::import_rewritten;
 use super::keeper::{CONCURRENT_FILES, Inventory, Keep, Keeper};
 use super::reader::KeptVersion;
 use crate::backend::local::blocking;
@@ -36,7 +37,8 @@ pub fn maintain<'a>(
         let mut versions = Vec::new();
         for from in imports {
             let has = |row: Listed, wanted| import(keeper, from, row.path, wanted).boxed();
-            versions.push((from.root, keeper.first_missing(from.root, base, has).await?));
+            let missing = keeper.first_missing(from.root, base, has).await?;
+            versions.push((from.root, missing.or(import_rewritten(keeper, from, base, has).await?)));
         }
         Ok(Inventory { bytes: keeper.list().await?.sums()?.bytes, versions })
     }

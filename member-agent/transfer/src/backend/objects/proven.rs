@@ -160,6 +160,20 @@ impl Objects {
         Ok(copy.map(|copy| tag(&copy.version, source.object.size)))
     }
 
+    /// Whether the tags `listed` and `recorded` are different MD5s of a whole object, which proves other contents.
+    pub(crate) async fn has_other_md5(
+        &self,
+        path: &RelativePath,
+        listed: &Tag,
+        recorded: &Tag,
+    ) -> Result<bool, TransferError> {
+        let is_whole = recorded.version_and_size().is_some_and(|(version, _)| !version.contains('-'));
+        if listed == recorded || !is_md5_tag(recorded) || !is_whole {
+            return Ok(false);
+        }
+        Ok(matches!(self.provable(path, listed).await?, Some(Provable { checksum: Checksum::Md5, .. })))
+    }
+
     /// Reads the version `listed` of a file, and returns whether the contents match the store's checksum. Returns
     /// `None` without reading if the store has no checksum.
     pub(crate) async fn has_own_checksum(
