@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::scanned;
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState};
+use crate::uri::Uri;
 
 /// The maximum number of tags that a risk message names.
 const NAMED_TAGS: usize = 5;
@@ -63,6 +64,19 @@ impl DatasetStatus {
 }
 
 impl Dataset {
+    /// Whether the files may have content types, metadata and tags, which only copies in buckets keep.
+    #[must_use]
+    pub fn has_object_attributes(&self) -> bool {
+        self.readable_sources().into_iter().any(|(_, uri)| uri.is_object_store())
+    }
+
+    /// Whether a copy may lack the content types, metadata and tags of the source's objects.
+    #[must_use]
+    pub fn lacks_attributes_in(&self, home: &Home) -> bool {
+        let is_in_bucket = Uri::parse(&home.uri).is_ok_and(|uri| uri.is_object_store());
+        self.has_object_attributes() && (home.keeping.lacks_attributes || !is_in_bucket)
+    }
+
     /// The dataset's copies, without any that is its source or is being removed. Copies at the same place are listed
     /// once.
     #[must_use]
@@ -75,7 +89,8 @@ impl Dataset {
     }
 
     /// The copies that could replace a lost source, each with its version, best first. Later versions come first. Among
-    /// equal versions, healthy copies come first, and then those that keep the most versions. A copy whose pass was
+    /// equal versions, healthy copies come first, then those with the objects' attributes, and then those that keep the
+    /// most versions. A copy whose pass was
     /// interrupted is included, because it may still have all files or get them from another copy.
     #[must_use]
     pub fn successors(&self) -> Vec<(&Home, &Version)> {
@@ -91,7 +106,7 @@ impl Dataset {
         let mut found: Vec<_> = usable.filter_map(|home| Some((home, latest(home)?))).collect();
         found.sort_by_key(|(home, version)| {
             let is_sound = home.state == HomeState::Ready && home.keeping.pass.is_none();
-            std::cmp::Reverse((status.recency(version), is_sound, home.kept.len()))
+            std::cmp::Reverse((status.recency(version), is_sound, !self.lacks_attributes_in(home), home.kept.len()))
         });
         found
     }

@@ -18,9 +18,10 @@ use crate::protocol::preconditions::Preconditions;
 use crate::protocol::report::{Inventory, KeepReport, Report};
 use crate::routing::route;
 
-/// The types of two conditions, which are in the dataset's status only while they are false.
+/// The types of the conditions, which are in the dataset's status only while they are false.
 const VERSIONS_KEPT: &str = "VersionsKept";
 const AREAS_MAINTAINED: &str = "KeptFilesMaintained";
+const ATTRIBUTES_KEPT: &str = "AttributesKept";
 
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut problems = Vec::new();
@@ -44,6 +45,15 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     show(inputs, &mut next.status, AREAS_MAINTAINED, "Blocked", &problems);
     let unkept = unkept(inputs, &next.status);
     show(inputs, &mut next.status, VERSIONS_KEPT, "NoCopy", &unkept);
+    let advice = |home: &Home| {
+        format!(
+            "objects in {} lack their content types, metadata and tags: a sync from the source to Storage {} adds them",
+            home.uri, home.storage
+        )
+    };
+    let bare = next.status.homes.iter().filter(|it| it.keeping.lacks_attributes && !inputs.dataset.has_source_in(it));
+    let bare: Vec<String> = bare.map(advice).collect();
+    show(inputs, &mut next.status, ATTRIBUTES_KEPT, "CopiedFromFolder", &bare);
 }
 
 fn show(inputs: &Inputs<'_>, status: &mut DatasetStatus, kind: &str, reason: &str, problems: &[String]) {

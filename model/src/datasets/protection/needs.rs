@@ -11,6 +11,7 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::{Home, HomeState};
 use crate::protocol::features;
 use crate::reason::Reason;
+use crate::uri::Uri;
 
 /// Whether a chosen copy is up to date, and what it needs if it is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,8 +114,15 @@ pub(super) fn readers(
     // The oldest copy is always preferred, because a copy that was filled from another copy would have all its files
     // written again.
     let since = |at: usize| state.mirror(&chosen[at]).and_then(|home| home.keeping.protected_time);
-    let rank = |at: &usize| (is_failing(*at), since(*at).unwrap_or(Timestamp::MAX));
+    let rank =
+        |at: &usize| (is_failing(*at), loses_attributes(state, &chosen[*at]), since(*at).unwrap_or(Timestamp::MAX));
     Vec::from_iter(present.iter().copied().filter(is_free).min_by_key(rank))
+}
+
+/// Whether a copy in this Storage has no content types, metadata and tags to pass on to the other copies.
+fn loses_attributes(state: &State<'_>, storage: &str) -> bool {
+    let uri = state.inputs.storages.get(storage).and_then(|storage| Uri::parse(&storage.spec.uri).ok());
+    state.dataset.has_object_attributes() && !uri.is_some_and(|uri| uri.is_object_store())
 }
 
 /// Records that a copy is complete, and clears the failures of its task that no longer matter.

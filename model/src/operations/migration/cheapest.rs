@@ -7,6 +7,7 @@ use super::context::State;
 use super::order::Peer;
 use super::{external, private_stores};
 use crate::kinds::{DataMigrate, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage};
+use crate::protocol::desired::Endpoint;
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::routing::sites::{self, Sites};
@@ -107,16 +108,24 @@ fn is_as_good(state: &State<'_>, source: &Source, target: &Storage) -> bool {
     source.root.as_ref().is_some_and(|root| home.holds_whole(root))
         && home.keeping.replaced_by.is_none()
         && !(home.mirror && (is_itself || state.inputs.peers.iter().any(is_updated)))
-        && !loses_attributes(state, source, target)
+        && !loses_attributes(state, &source.endpoints, target)
 }
 
 /// Whether objects would lose their content types, metadata and tags if they were read from `copy`, which is the case
 /// when a copy in a directory lies between two object stores.
-fn loses_attributes(state: &State<'_>, copy: &Source, target: &Storage) -> bool {
-    let mut originals = state.inputs.dataset.into_iter().flat_map(Dataset::readable_sources);
-    !copy.endpoints.iter().all(|endpoint| endpoint.uri.is_object_store())
+pub(super) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &Storage) -> bool {
+    copy.iter().any(|endpoint| endpoint.is_home)
         && sites::endpoint_of(target).is_some_and(|it| it.uri.is_object_store())
-        && originals.any(|(_, uri)| uri.is_object_store())
+        && state.inputs.dataset.is_some_and(Dataset::has_object_attributes)
+}
+
+/// Puts the sources of a chosen version last that would lose the objects' attributes, together with sources that are
+/// known to be unreadable.
+pub(super) fn prefer_attributes(state: &State<'_>, sources: &mut [Source], target: &Storage) {
+    let is_copy = |it: &Endpoint| state.known.homes.iter().any(|home| it.place(&home.cluster) == home.place());
+    let is_unreadable =
+        |source: &Source| state.known.source_problem().is_some() && !source.endpoints.iter().any(is_copy);
+    sources.sort_by_key(|source| is_unreadable(source) || loses_attributes(state, &source.endpoints, target));
 }
 
 /// The route to `target` from a copy that does not exist yet, but will be made in the Storage `from`.
@@ -135,8 +144,9 @@ pub(super) fn onward(
         has_outage: false,
         what: format!("the copy in {}", from.metadata.name),
     };
-    let route =
-        usual(state, prices, &[source], target).ok().filter(|route| !loses_attributes(state, &route.source, target))?;
+    let route = usual(state, prices, &[source], target)
+        .ok()
+        .filter(|route| !loses_attributes(state, &route.source.endpoints, target))?;
     Some(by_best_agent(state, prices, route, target))
 }
 

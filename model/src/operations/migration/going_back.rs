@@ -5,7 +5,7 @@
 
 use super::context::{Next, State};
 use super::start::{self, Request};
-use super::{mirror, protection};
+use super::{cheapest, mirror, protection};
 use crate::copies::{kept, versions};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, MigrateVerify, Storage};
@@ -41,6 +41,7 @@ pub(super) fn begin(
         Err((reason, message)) => return state.fail(reason, &message),
     };
     chosen.sources.retain(|source| source.endpoints.iter().all(|endpoint| endpoint.is_home));
+    cheapest::prefer_attributes(state, &mut chosen.sources, target);
     let sources = mirror::others_first(&chosen.sources, &uri);
     state.chosen = Some(chosen);
     if let Some(own) = state.known.version_of(&home.root).cloned() {

@@ -37,7 +37,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.wait(format!("waiting until {} has maintained the kept files", task.cluster));
     }
     let suppliers = state.known.homes.iter().filter(|other| other.id() != home.id() && other.supplies(&version));
-    let sources: Vec<_> = suppliers.clone().filter_map(|it| kept_source(state, it, &version.root)).collect();
+    let mut sources: Vec<_> = suppliers.clone().filter_map(|it| kept_source(state, it, &version.root)).collect();
+    cheapest::prefer_attributes(state, &mut sources, target);
     // This is an upper bound, because the files in which the version differs from the mirror are not known here.
     let bytes = suppliers.map(|it| if it.root == version.root { version.bytes } else { it.kept_bytes }).min();
     let bytes = match bytes {

@@ -136,7 +136,9 @@ pub(super) fn sources(
     uri: &Uri,
 ) -> Result<Vec<Source>, Next> {
     if let Some(chosen) = &state.chosen {
-        let mut sources = others_first(&chosen.sources, uri);
+        let mut sources = chosen.sources.clone();
+        cheapest::prefer_attributes(state, &mut sources, target);
+        let mut sources = others_first(&sources, uri);
         sources.retain(|source| !lacks_owners(state, source));
         if sources.is_empty() && !chosen.sources.is_empty() {
             let message =
@@ -232,6 +234,19 @@ pub(super) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
     work.root.is_some() && state.status.passes.source_problem.is_some()
 }
 
+/// Records whether the objects of a mirror lack their attributes after a pass. Returns a remark for the result message.
+fn note_attributes(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> &'static str {
+    let has_written = report.result.as_ref().is_some_and(|result| result.changes.added + result.changes.changed > 0);
+    let is_from_folder = state.storage().is_some_and(|target| cheapest::loses_attributes(state, &work.sources, target));
+    let Some(home) = state.home_of(work) else { return "" };
+    if is_from_folder && has_written {
+        home.keeping.lacks_attributes = true;
+        return "; warning: the objects were written from a copy in a folder, without content types, metadata and tags";
+    }
+    home.keeping.lacks_attributes &= work.root.is_some() || report.phase != MigratePhase::Done;
+    ""
+}
+
 /// Records the result of a pass in the mirror's catalog entry. Returns the result message, or a failure reason and
 /// message if the mirror is not complete.
 pub(super) fn ended(
@@ -256,6 +271,7 @@ pub(super) fn ended(
     // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
     // copy.
     let may_be_behind = is_stale(state, work) || (spec.allow_stale && !spec.version.is_empty());
+    done += note_attributes(state, work, report);
     protection::ended(state, work, report);
     let version = report.version.as_ref().map(|version| match state.home_of(work) {
         Some(_) if is_complete => state.share_root(work, report, version),

@@ -42,8 +42,10 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if spec.common.dry_run {
         let back = if version.has_root(&home.root) { "" } else { "go back, " };
         let (storage, version) = (&home.storage, describe(&home, &version));
-        let message =
-            format!("planned only: {uri} in {storage} would {back}be verified, and become the source with {version}");
+        let message = format!(
+            "planned only: {uri} in {storage} would {back}be verified, and become the source with {version}{}",
+            attributes_remark(dataset, &home)
+        );
         return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
     }
     if let Some(pass) = home.keeping.pass.as_ref().filter(|name| **name != inputs.operation.metadata.name) {
@@ -170,13 +172,22 @@ fn switch(
     }
     state.known = status;
     let message = format!(
-        "the dataset now reads from {uri}, which was verified and has {}{lost_files}{later}; later changes at the old source are \
+        "the dataset now reads from {uri}, which was verified and has {}{lost_files}{}{later}; later changes at the old source are \
          not in it; if that returns, `fluvial verify {} --old-source` lists them",
         describe(home, version),
+        attributes_remark(dataset, home),
         dataset.metadata.name
     );
     (state.status.passes.result, state.status.operation.scan) = (Some(message), None);
     cutover::await_scan(state)
+}
+
+fn attributes_remark(dataset: &Dataset, home: &Home) -> &'static str {
+    match dataset.lacks_attributes_in(home) {
+        true if home.keeping.lacks_attributes => "; some of its objects lack their content types, metadata and tags",
+        true => "; as a folder, it lacks the content types, metadata and tags of the old source's objects",
+        false => "",
+    }
 }
 
 /// Describes a version for messages, with the last time at which the sources were known to have it.

@@ -209,6 +209,10 @@ pub struct KeepStatus {
     /// The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
+    /// Objects were written from a copy in a folder, which has no content types, metadata or tags. The next sync from
+    /// the source adds them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_attributes: bool,
     /// The DataMigrate whose pass is updating the mirror.
     pub pass: Option<String>,
     /// The copy, as `STORAGE=URI`, that will take over this copy's kept versions. This copy is removed afterwards.
