@@ -58,6 +58,7 @@ fn reason(error: &TransferError) -> Reason {
         | TransferError::SourceDiffers { .. }
         | TransferError::NotKept { .. } => Reason::SourceChanged,
         TransferError::DigestMismatch { .. }
+        | TransferError::Unreadable { .. }
         | TransferError::TargetMismatch { .. }
         | TransferError::RootMismatch { .. } => Reason::Corrupt,
         TransferError::UnsupportedScheme { .. } => Reason::Unsupported,

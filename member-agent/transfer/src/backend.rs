@@ -10,6 +10,7 @@ pub mod bucket;
 pub(crate) mod calls;
 mod checksum_probe;
 mod dal;
+pub(crate) mod damage;
 mod download;
 mod exchange;
 pub(crate) mod hf;

@@ -113,6 +113,18 @@ pub enum TransferError {
         /// The last failure.
         why: String,
     },
+    /// The store keeps failing to read one object, although it answers other requests.
+    #[error(
+        "read {backend}: the store keeps failing to read {path:?} and answers otherwise, so it is damaged there ({why})"
+    )]
+    Unreadable {
+        /// The storage backend.
+        backend: String,
+        /// The path relative to the backend's root.
+        path: String,
+        /// The last failure.
+        why: String,
+    },
     /// The server's checksum showed that the data was corrupted in transit.
     #[error("{op} {backend}: {path:?} arrived damaged ({code})")]
     Damaged {
@@ -372,9 +384,11 @@ impl TransferError {
             // region concerns all files.
             Self::Refused { advice, .. } => advice.contains("KMS").then_some(FileReason::Unreadable),
             _ if self.is_transient() => None,
-            Self::Denied { .. } | Self::Io { .. } | Self::BadEntry { .. } | Self::Server { status: 400..=499, .. } => {
-                Some(FileReason::Unreadable)
-            }
+            Self::Denied { .. }
+            | Self::Io { .. }
+            | Self::BadEntry { .. }
+            | Self::Unreadable { .. }
+            | Self::Server { status: 400..=499, .. } => Some(FileReason::Unreadable),
             _ => None,
         }
     }

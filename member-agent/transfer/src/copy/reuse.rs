@@ -167,7 +167,7 @@ impl Shared {
         if self.job.mode == Mode::Create {
             return Ok(None);
         }
-        match self.digest_at(&self.target, &row.path, &there.tag, row.size()).await {
+        match self.read_there(&row.path, || self.digest_at(&self.target, &row.path, &there.tag, row.size())).await {
             Ok(digest) => Ok(digest),
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(None),
             Err(error) => match error.unreadable_file() {

@@ -168,7 +168,7 @@ impl Shared {
             return Ok(false);
         }
         let _slot = self.flow.admit(Load::File, file.size.min(self.job.part_size)).await?;
-        match has_contents(&*self.target, &row.path, &there.tag, file).await {
+        match self.read_there(&row.path, || has_contents(&*self.target, &row.path, &there.tag, file)).await {
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(false),
             Err(error) => match error.unreadable_file() {
                 Some(reason) if self.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),

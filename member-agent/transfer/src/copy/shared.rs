@@ -21,6 +21,7 @@ use super::spool::Spool;
 use super::steps::Steps;
 use super::tables::Tables;
 use super::top_modes::TopModes;
+use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::{Detail, Reader, StorageBackend, Tag};
 use crate::flow::{Flow, Load, Step, Turn};
@@ -219,6 +220,24 @@ impl Shared {
         }
         let recorded = (self.journal.done_file(&self.job.id, path)?, !self.job.rereads());
         Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
+    }
+
+    /// Runs a read of a file that the target had when the pass began, and tells damage of that file from an outage.
+    pub(super) async fn read_there<T, F>(
+        &self,
+        path: &RelativePath,
+        read: impl Fn() -> F + Send + Sync,
+    ) -> Result<T, TransferError>
+    where
+        F: Future<Output = Result<T, TransferError>> + Send,
+    {
+        const WITNESSES: usize = 3;
+        let others = || {
+            let rows = self.at_target.page(None).unwrap_or_default().into_iter();
+            let files = rows.filter(|row| row.path != *path && matches!(row.entry, Entry::File(file) if file.size > 0));
+            files.map(|row| row.path).take(WITNESSES).collect()
+        };
+        read_or_blame_file(&*self.target, path, others, read).await
     }
 
     pub(super) fn mismatch(&self, path: &RelativePath) -> TransferError {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
+use crate::backend::damage::read_or_blame_file;
 use crate::backend::objects::Objects;
 use crate::backend::uploader::Uploader;
 use crate::backend::{Detail, Found, Reader, StorageBackend, Written};
@@ -111,9 +112,13 @@ impl Area {
     ) -> Result<Option<Found>, TransferError> {
         let Some(found) = file_at(backend, path).await? else { return Ok(None) };
         let _buffer = self.buffer().await?;
-        let is_wanted =
-            found.entry.totals().bytes == wanted.size && has_contents(backend, path, &found.tag, wanted).await?;
-        Ok(is_wanted.then_some(found))
+        if found.entry.totals().bytes != wanted.size {
+            return Ok(None);
+        }
+        match read_or_blame_file(backend, path, Vec::new, || has_contents(backend, path, &found.tag, wanted)).await {
+            Err(TransferError::Unreadable { .. }) => Ok(None),
+            is_wanted => Ok(is_wanted?.then_some(found)),
+        }
     }
 
     /// Creates the area. If it is a directory, only the agent may enter it, because its files are no longer protected

@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use super::area::{Area, Method, Wanted, file_at};
 use super::index::{Index, has_other_contents};
+use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::blocking;
 use crate::backend::{Found, StorageBackend, Tag};
 use crate::records::journal::DoneFile;
@@ -160,7 +161,11 @@ impl Keeper {
         }
         let digest = match file.digest {
             Some(digest) => digest,
-            None => self.area.digest(copy, &found).await?,
+            None => match read_or_blame_file(copy, path, Vec::new, || self.area.digest(copy, &found)).await {
+                // The pass must be able to replace a damaged file.
+                Err(TransferError::Unreadable { .. }) => return Ok(()),
+                digest => digest?,
+            },
         };
         let _lock = self.lock(digest).await;
         if needed.digests.contains(&digest) && !self.index.is_stored(digest)? {

@@ -1,0 +1,57 @@
+//! Tells an object that its store cannot read from a store that cannot be reached.
+//!
+//! A store that finds damage on its own disks answers with a server error, or cuts the response off, as it does during
+//! an outage.
+
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::RelativePath;
+
+use super::Reader;
+use crate::{Access, TransferError};
+
+fn may_be_damage(error: &TransferError) -> bool {
+    matches!(error, TransferError::Unreachable { .. } | TransferError::Server { status: 500.., .. })
+        && error.is_transient()
+        && !error.is_throttled()
+}
+
+/// Runs a read of the file at `path`. If it fails as in an outage, and fails so again after the store has answered other
+/// requests, the error becomes [`TransferError::Unreadable`]. `others` are files of which one must then be readable.
+pub(crate) async fn read_or_blame_file<T, F>(
+    backend: &dyn Reader,
+    path: &RelativePath,
+    others: impl FnOnce() -> Vec<RelativePath> + Send,
+    read: impl Fn() -> F + Send + Sync,
+) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>> + Send,
+{
+    let first = match read().await {
+        Err(error) if may_be_damage(&error) => error,
+        done => return done,
+    };
+    let others = others();
+    if !Box::pin(answers(backend, &others)).await {
+        return Err(first);
+    }
+    let second = match read().await {
+        Err(error) if may_be_damage(&error) => error,
+        done => return done,
+    };
+    if !Box::pin(answers(backend, &others)).await {
+        return Err(second);
+    }
+    Err(TransferError::Unreadable { backend: backend.name().to_owned(), path: path.to_string(), why: chain(&second) })
+}
+
+async fn answers(backend: &dyn Reader, others: &[RelativePath]) -> bool {
+    if backend.probe(Access::Read).await.is_err() {
+        return false;
+    }
+    for other in others {
+        if backend.read(other, None, 0, 1).await.is_ok() {
+            return true;
+        }
+    }
+    others.is_empty()
+}
