@@ -54,6 +54,23 @@ impl DatasetStatus {
         self.source_outage.as_ref().map(|it| it.message.as_str()).or_else(|| Some(&failed()?.message))
     }
 
+    /// Names the restore points of which every copy is known to have lost a file, if there are any.
+    #[must_use]
+    pub fn broken_restore_points(&self) -> Option<String> {
+        let lost_file = |version: &Version| {
+            let holders = self.homes.iter().filter(|home| home.has_files_of(version));
+            let paths = holders.map(|home| version.roots().find_map(|root| home.keeping.damaged.get(root)));
+            paths.collect::<Option<Vec<_>>>()?.pop()
+        };
+        let broken: Vec<_> = self.restore_points().filter_map(|it| Some((it.number, lost_file(it)?))).collect();
+        let (path, numbers) = (broken.first()?.1, broken.iter().map(|(number, _)| number.to_string()));
+        Some(format!(
+            "no copy has all files of the restore point of version {}, such as {path:?}: its other files can be read, and \
+             `fluvial dataset versions NAME:PATH --erase` gives a lost file up",
+            Vec::from_iter(numbers).join(", ")
+        ))
+    }
+
     /// Whether a copy's own files are the current version, and the copy can be read.
     #[must_use]
     pub fn has_current(&self, home: &Home) -> bool {
@@ -155,6 +172,8 @@ impl Dataset {
             let left = if places == 0 { "no copy" } else { "only one copy" };
             reasons.insert(0, format!("{left} of version {} can be read", status.version));
         }
+        // A rule that is not met names them itself.
+        reasons.extend(status.broken_restore_points().filter(|_| wanted.is_none()));
         if !tags_at_risk.is_empty() {
             let more = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };
             let named = tags_at_risk[..tags_at_risk.len().min(NAMED_TAGS)].join(", ");

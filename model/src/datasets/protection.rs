@@ -112,6 +112,9 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopySta
             _ => None,
         });
     }
+    if request.follows() {
+        unmet.extend(status.broken_restore_points().map(Unmet::stalled));
+    }
     let stalled = unmet.iter().any(|unmet| unmet.needs_user);
     let mut texts: Vec<String> = unmet.into_iter().map(|unmet| unmet.message).collect();
     texts.dedup();

@@ -1,13 +1,19 @@
 //! ③ Syncs the chosen copies to the accepted version: starts the operation that each copy needs, and reports each
 //! copy's state.
 
+use jiff::SignedDuration;
+
 use super::choice::Choice;
 use super::context::{Inputs, Need, Request, State, Unmet};
 use super::needs::{self, SyncState};
 use super::{accepted, alarm, tasks};
 use crate::copies::versions::restore_points::{self, Policy};
 use crate::kinds::DatasetStatus;
+use crate::reason::Reason;
 use crate::routing::availability;
+
+/// A verification may always take this long before it is overdue.
+const MIN_VERIFICATION_TIME: SignedDuration = SignedDuration::from_mins(5);
 
 /// The state of the copy in a chosen Storage.
 pub(super) struct CopyState {
@@ -57,7 +63,12 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
         }
         let (is_complete, is_away) = (sync_state == SyncState::Complete, state.is_away(storage));
         let is_routine = is_complete && need != Some(Need::Source);
-        let unmet = (!is_routine && !is_away).then(|| describe(state, storage, need));
+        let unmet = match need {
+            _ if is_away => None,
+            _ if !is_routine => Some(describe(state, storage, need)),
+            Some(Need::Verification) => overdue_verification(state, storage, &rules),
+            _ => None,
+        };
         copies.push(CopyState { storage: storage.clone(), is_complete: is_complete && !is_away, unmet });
     }
     copies
@@ -98,10 +109,25 @@ fn own_need(state: &mut State<'_>, storage: &str, sync_state: SyncState, rules: 
         SyncState::Needs(need) => Some(need),
         SyncState::AwaitsSources => None,
         SyncState::Complete => {
-            let every = rules.iter().filter(|rule| rule.follows()).map(|rule| rule.spec.verify_every()).min()?;
-            needs::is_verification_due(state, storage, every).then_some(Need::Verification)
+            needs::is_verification_due(state, storage, verify_every(rules)?).then_some(Need::Verification)
         }
     }
+}
+
+fn verify_every(rules: &[&Request]) -> Option<SignedDuration> {
+    rules.iter().filter(|rule| rule.follows()).map(|rule| rule.spec.verify_every()).min()
+}
+
+/// Why a copy whose verification is due no longer counts as protection: the verification cannot read the copy, or has
+/// not ended within another interval.
+fn overdue_verification(state: &mut State<'_>, storage: &str, rules: &[&Request]) -> Option<Unmet> {
+    if let Some(task) = state.task(storage).filter(|task| task.failures > 0 && task.reason == Reason::NotChecked) {
+        let failure = tasks::describe_failure(state, task);
+        return Some(Unmet { message: format!("a verification is overdue in {}", failure.message), ..failure });
+    }
+    let every = verify_every(rules)?;
+    needs::is_verification_due(state, storage, every.saturating_add(every.max(MIN_VERIFICATION_TIME)))
+        .then(|| Unmet::for_now(format!("the verification of the copy in {storage} is overdue")))
 }
 
 /// Describes what a copy waits for. Raises the alarm if the copy's last sync has refused a change.
