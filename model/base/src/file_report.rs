@@ -36,6 +36,8 @@ pub enum FileReason {
     Unsupported,
     /// The file was removed from the source after it was listed and before it was read.
     Vanished,
+    /// The file changed during every attempt to read it, and a rule's copy keeps what it last had at that path.
+    Busy,
     /// The file was copied without some of its metadata.
     MetadataDropped,
     /// The file is at the target, but Fluvial did not write it. It stays there.
@@ -62,7 +64,7 @@ impl FileReason {
     /// Whether a file with this reason is, or was, at the source and is deliberately missing from the result.
     #[must_use]
     pub const fn is_left_out(self) -> bool {
-        matches!(self, Self::Unsupported | Self::Vanished)
+        matches!(self, Self::Unsupported | Self::Vanished | Self::Busy)
     }
 }
 

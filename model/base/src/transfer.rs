@@ -138,6 +138,9 @@ pub struct MirrorRules {
     /// Nothing is removed. The files that have left the source remain the mirror's own.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_delete: bool,
+    /// A file that changes during every attempt to read it does not fail the pass, unless it is in a table.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_busy: bool,
 }
 
 /// The rule that a planned pass would break.

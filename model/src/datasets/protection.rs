@@ -114,6 +114,12 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopySta
     }
     if request.follows() {
         unmet.extend(status.broken_restore_points().map(Unmet::stalled));
+        unmet.extend(state.protection.busy_files.as_ref().map(|files| {
+            Unmet::stalled(format!(
+                "files change too fast to be copied ({files}); the copies keep their last whole contents, and all other files \
+                 are protected: let them rest, or leave them out with `fluvial dataset set-source --exclude`"
+            ))
+        }));
     }
     let stalled = unmet.iter().any(|unmet| unmet.needs_user);
     let mut texts: Vec<String> = unmet.into_iter().map(|unmet| unmet.message).collect();

@@ -29,6 +29,7 @@ const TONES: [Tone, string[]][] = [
       'Awaiting approval',
       'Unsupported',
       'Vanished',
+      'Busy',
     ],
   ],
   [

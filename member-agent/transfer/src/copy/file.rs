@@ -128,7 +128,12 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
         Err(_) if shared.job.source_root.is_some() => {
             return Err(TransferError::SourceDiffers { paths: vec![row.path] });
         }
-        Err(_) => shared.report(&row.path, FileReason::Changing, "it changed during every attempt to read it")?,
+        Err(_) => {
+            let may_skip = shared.job.mode.rules().is_some_and(|rules| rules.skips_busy)
+                && shared.tables.around(&row.path).next().is_none();
+            let reason = if may_skip { FileReason::Busy } else { FileReason::Changing };
+            shared.report(&row.path, reason, "it changed during every attempt to read it")?;
+        }
     }
     shared.give_up_any(&row.path).await?;
     if shared.job.mode.is_in_place() && shared.steps.keep_old_name(&row.path)? {

@@ -91,7 +91,10 @@ fn compare(
     };
     let (mut missing, mut extra, mut different) = (Vec::new(), Vec::new(), Vec::new());
     let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
-        if listing.reported(&path)?.is_some_and(|known| known.is_failure() || known == FileReason::Vanished) {
+        if listing
+            .reported(&path)?
+            .is_some_and(|known| known.is_failure() || matches!(known, FileReason::Vanished | FileReason::Busy))
+        {
             return Ok(());
         }
         if !job.mode.is_in_place() {

@@ -5,6 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::alarm;
 use super::context::{Need, Start, State, Unmet, Urgency};
 use crate::backoff::Backoff;
+use crate::file_report::{FileReason, Summary};
 use crate::kinds::copyrule::{FOR_RULE, KEEP_ONLY};
 use crate::kinds::dataset::CopyTask;
 use crate::kinds::{
@@ -99,6 +100,10 @@ pub(super) fn collect(state: &mut State<'_>) {
             Some(phase) if !phase.is_final() => continue,
             Some(OperationPhase::Complete) => {
                 state.has_read_source |= task.reads_source;
+                if task.reads_source {
+                    let report = status.and_then(|status| status.report.as_ref());
+                    state.protection.busy_files = report.filter(|it| it.count(FileReason::Busy) > 0).map(Summary::line);
+                }
                 let runs = task.runs;
                 forget_failures(task);
                 task.runs = runs;

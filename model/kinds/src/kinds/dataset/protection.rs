@@ -22,6 +22,8 @@ pub struct Protection {
     /// Set while the copies do not follow a change at the source because it looks like damage. It describes the change,
     /// and how to accept it or go back.
     pub alarm: Option<String>,
+    /// Names the files that changed too fast for the last sync from the sources to copy them.
+    pub busy_files: Option<String>,
     /// A new rule can be met only after the dataset's `scansAnswered` has reached this value.
     pub awaited_scan: u64,
     /// The latest operation for each Storage.
