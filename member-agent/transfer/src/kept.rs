@@ -13,6 +13,7 @@ mod area;
 mod import;
 mod index;
 mod keeper;
+mod lost;
 mod maintenance;
 mod reader;
 
@@ -20,5 +21,6 @@ pub(crate) use self::area::Method;
 pub use self::import::{covered_by, import};
 pub(crate) use self::keeper::Keeper;
 pub use self::keeper::{Inventory, Keep};
+pub use self::lost::without_lost;
 pub use self::maintenance::maintain;
 pub use self::reader::{BlockFetcher, KeptVersion};

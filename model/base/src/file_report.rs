@@ -32,6 +32,8 @@ pub enum FileReason {
     Missing,
     /// The file has different contents in a copy.
     Different,
+    /// The copy that was read no longer has the file's contents in the version that is copied.
+    Lost,
     /// A dataset cannot hold this kind of entry, or the source's options leave it out as unsupported.
     Unsupported,
     /// The file was removed from the source after it was listed and before it was read.
@@ -57,7 +59,13 @@ impl FileReason {
     pub const fn is_failure(self) -> bool {
         matches!(
             self,
-            Self::Unreadable | Self::Archived | Self::Refused | Self::Changing | Self::Missing | Self::Different
+            Self::Unreadable
+                | Self::Archived
+                | Self::Refused
+                | Self::Changing
+                | Self::Missing
+                | Self::Different
+                | Self::Lost
         )
     }
 

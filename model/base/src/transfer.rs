@@ -141,6 +141,9 @@ pub struct MirrorRules {
     /// A file that changes during every attempt to read it does not fail the pass, unless it is in a table.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_busy: bool,
+    /// A file whose contents in the chosen version cannot be read is reported, and does not stop the other files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reports_lost: bool,
 }
 
 /// The rule that a planned pass would break.

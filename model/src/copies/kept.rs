@@ -10,6 +10,7 @@ use crate::copies::{home_state, last_copy};
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{DatasetStatus, Home, HomeState, Storage};
 use crate::manifest::short_hash;
+use crate::protocol::desired::Endpoint;
 use crate::protocol::report::Inventory;
 use crate::uri::Uri;
 
@@ -81,12 +82,17 @@ pub(crate) fn record(home: &mut Home, inventory: &Inventory) {
     }
 }
 
-/// Records that a copy has lost a file of a version.
-pub(crate) fn note_lost_file(home: &mut Home, root: &str, path: &str) {
-    if home.root == root && home.state == HomeState::Ready && home.keeping.pass.is_none() {
-        home_state::distrusted(home);
-    } else {
-        home.keeping.damaged.insert(root.to_owned(), path.to_owned());
+/// Records that the copy which a pass has read as `sources` has lost a file of a version.
+pub(crate) fn note_lost_file_at(status: &mut DatasetStatus, sources: &[Endpoint], root: &str, path: &str) {
+    for home in &mut status.homes {
+        if !sources.iter().any(|source| source.place(&home.cluster) == home.place()) {
+            continue;
+        }
+        if home.root == root && home.state == HomeState::Ready && home.keeping.pass.is_none() {
+            home_state::distrusted(home);
+        } else {
+            home.keeping.damaged.insert(root.to_owned(), path.to_owned());
+        }
     }
 }
 

@@ -34,6 +34,7 @@ mod home;
 mod import;
 mod location;
 mod location_sync;
+mod lost_files;
 mod mirror;
 mod old_sources;
 pub mod order;
@@ -191,7 +192,9 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         _ if work.is_dry_run() => start::estimated(state, &report),
         Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
         Task::Mirror { .. } if work.target.uri.is_claim() => volume::ended(state, cluster, &work, &report),
+        Task::Mirror { .. } if lost_files::has_any(&report) => lost_files::ended(state, &work, &report),
         Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
+            Ok(_) if work.without_lost().is_some() => lost_files::continue_with_rest(state, &work),
             Ok(_) if spec.source_lost => Next::Continue,
             Ok(_) if spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
             Ok(message) => {

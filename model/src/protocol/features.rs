@@ -208,6 +208,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         has_fallback: _,
         probes: _,
         describes_buckets: _,
+        without_lost: _,
     } = pass;
     let needs = [
         (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),

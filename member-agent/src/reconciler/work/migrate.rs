@@ -19,8 +19,8 @@ use fluvial_transfer::copy::{
 };
 use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{
-    CopyContext, CopyJob, CopyReport, Intent, Location, Progress, SourceMount, TransferError, Verify, remove_mirror,
-    remove_tree,
+    CopyContext, CopyJob, CopyReport, Intent, Location, Progress, SourceMount, TransferError, Verify, kept,
+    remove_mirror, remove_tree,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +82,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         relocation: _,
         bytes_per_second: _,
         location: _,
+        without_lost: _,
     } = *pass;
     (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
     job.server_side = server_side;
@@ -258,6 +259,11 @@ impl CopyTasks {
     ) -> Result<CopyJob, WorkError> {
         let mut job = CopyJob::new(job_id(work), mounts, target);
         job.source_root = self.core.pulled(work.root.as_deref()).await?;
+        if let Some((version, report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
+            let blocks = self.core.blocks.clone();
+            let rest = fluvial_runtime::spawn_blocking(move || kept::without_lost(version, report, &blocks)).await;
+            job.source_root = Some(rest.map_err(|_| WorkError::Cancelled)??);
+        }
         if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
             (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
         }

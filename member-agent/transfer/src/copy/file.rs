@@ -125,6 +125,9 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
             Some(_) => shared.report(&row.path, FileReason::Different, "its contents differ")?,
             None => shared.report(&row.path, FileReason::Missing, "it is missing")?,
         },
+        Err(_) if shared.job.mode.reports_lost() => {
+            shared.report(&row.path, FileReason::Lost, "its contents are not those of this version")?;
+        }
         Err(_) if shared.job.source_root.is_some() => {
             return Err(TransferError::SourceDiffers { paths: vec![row.path] });
         }

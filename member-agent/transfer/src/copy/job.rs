@@ -72,6 +72,10 @@ impl Mode {
         matches!(self, Self::Mirror { rules: MirrorRules { no_delete: true, .. }, .. })
     }
 
+    pub(super) const fn reports_lost(self) -> bool {
+        matches!(self, Self::Mirror { rules: MirrorRules { reports_lost: true, .. }, .. })
+    }
+
     /// The rules of a mirror.
     pub(super) const fn rules(self) -> Option<MirrorRules> {
         if let Self::Mirror { rules, .. } = self { Some(rules) } else { None }
@@ -309,7 +313,7 @@ pub struct CopyReport {
     /// The first few paths of other people's files and directories at the target.
     #[serde(default)]
     pub foreign: Vec<String>,
-    /// The first few paths at which a check has found other contents.
+    /// The first few paths at which a check has found other contents, or whose contents a pass has found lost.
     #[serde(default)]
     pub different: Vec<String>,
     /// The first few directories of Iceberg tables, whose metadata name files by absolute paths. `.` is the top.

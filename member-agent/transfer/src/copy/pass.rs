@@ -428,7 +428,8 @@ fn report(
     let meter = &shared.meter;
     let foreign = shared.listing.reported_as(FileReason::Foreign, NAMED_PATHS as u32)?;
     let in_tables = foreign.iter().filter(|file| file.message == foreign_in_tables::STAYS);
-    let different = shared.listing.reported_as(FileReason::Different, NAMED_PATHS as u32)?;
+    let reason = if shared.job.mode.reports_lost() { FileReason::Lost } else { FileReason::Different };
+    let different = shared.listing.reported_as(reason, NAMED_PATHS as u32)?;
     let tables = shared.listing.tables()?;
     let iceberg = tables.iter().filter(|(_, format)| format == ICEBERG).take(NAMED_PATHS);
     Ok(CopyReport {

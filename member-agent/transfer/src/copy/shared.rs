@@ -174,6 +174,12 @@ impl Shared {
     pub(super) fn source_error(&self, error: TransferError) -> FileError {
         match (&error, error.unreadable_file()) {
             (TransferError::Changed { .. } | TransferError::NotFound { .. }, _) => FileError::Changed,
+            (TransferError::NotKept { .. } | TransferError::DigestMismatch { .. }, _)
+            | (_, Some(FileReason::Unreadable))
+                if self.job.mode.reports_lost() =>
+            {
+                FileError::Skipped(FileReason::Lost, chain(&error))
+            }
             (_, Some(reason)) if self.job.reports_failures => FileError::Skipped(reason, chain(&error)),
             _ => FileError::Other(error),
         }
@@ -192,8 +198,13 @@ impl Shared {
 
     pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
         let (backend, path) = self.source(row);
-        let read = backend.read(&path, version(&row.tag), offset, length);
-        let data = self.buffered.read(read).await.map_err(|error| self.source_error(error))?;
+        let read = || backend.read(&path, version(&row.tag), offset, length);
+        let data = if self.job.mode.reports_lost() {
+            self.buffered.read(Box::pin(read_or_blame_file(&**backend, &path, Vec::new, read))).await
+        } else {
+            self.buffered.read(read()).await
+        };
+        let data = data.map_err(|error| self.source_error(error))?;
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
     }
 

@@ -250,7 +250,7 @@ impl<'a> State<'a> {
         let listed_as = result.and_then(|result| result.listed_as.as_deref());
         let pass = shared_root::Pass {
             operation: &self.inputs.operation.metadata.name,
-            source_root: work.root.as_deref(),
+            source_root: work.root.as_deref().filter(|_| work.without_lost().is_none()),
             has_rewrites: result.is_some_and(|result| result.has_rewrites),
         };
         let found = Found { manifest, listed_as, cause: Cause::Sync, time: self.inputs.now };

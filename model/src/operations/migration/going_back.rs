@@ -48,7 +48,8 @@ pub(super) fn begin(
         // A failure is ignored here. When the cutover ends, it tries the tag again and reports a failure then.
         let _ = keep(&mut state.known, &own, "before-cutover");
     }
-    let rules = MirrorRules { max_delete: Some(UNLIMITED), allow_empty: true, ..MirrorRules::default() };
+    let rules =
+        MirrorRules { max_delete: Some(UNLIMITED), allow_empty: true, reports_lost: true, ..MirrorRules::default() };
     let task = Task::Mirror { previous_root: Some(home.root.clone()).filter(|root| !root.is_empty()), rules };
     let verify = if home.state == HomeState::Damaged { MigrateVerify::ReadBack } else { MigrateVerify::Checksum };
     let mut next = start::copy(state, &Request { dataset, target, uri, task, verify }, &sources);

@@ -98,11 +98,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
             &format!("{} now keeps {version}", work.target.uri),
         );
     };
-    for origin in &mut state.known.homes {
-        if work.sources.iter().any(|source| source.place(&origin.cluster) == origin.place()) {
-            kept::note_lost_file(origin, root, path);
-        }
-    }
+    kept::note_lost_file_at(&mut state.known, &work.sources, root, path);
     state.fail(
         Reason::Damaged,
         &format!("the copy that was read has lost {path:?} of {version}; its other files are kept"),

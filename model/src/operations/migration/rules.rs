@@ -33,6 +33,7 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
         delete_foreign: spec.delete_foreign,
         no_delete: spec.no_delete,
         skips_busy: operation.metadata.annotations.contains_key(FOR_RULE),
+        reports_lost: state.copies_other_version() && !operation.metadata.annotations.contains_key(FOR_RULE),
         accepts_later_commits: spec.mode == MigrateMode::Cutover && spec.allow_left_out,
         // A follower with several targets runs its passes as parts, which have the annotation `RECENTLY_REMOVED`.
         defers_doubtful: spec.follow.is_some()

@@ -41,7 +41,13 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     state.status.version = Some(version.number);
     if spec.common.dry_run {
         let back = if version.has_root(&home.root) { "" } else { "go back, " };
-        let (storage, version) = (&home.storage, describe(&home, &version));
+        let is_whole = version.has_root(&home.root) || state.known.homes.iter().any(|it| it.supplies(&version));
+        let lost = if is_whole {
+            ""
+        } else {
+            "; no copy is known to have all its files, and --allow-left-out goes on without them"
+        };
+        let (storage, version) = (&home.storage, describe(&home, &version) + lost);
         let message = format!(
             "planned only: {uri} in {storage} would {back}be verified, and become the source with {version}{}",
             attributes_remark(dataset, &home)
@@ -125,17 +131,17 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
         let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
         return Err(state.fail(Reason::ForeignFiles, message));
     }
-    let mut remark = match report.failed {
-        0 => String::new(),
-        _ => format!("; lost and left out: {}; `fluvial op report {name}` lists them", report.line()),
-    };
-    if report.count(FileReason::Foreign) > 0 {
-        state.status.operation.report = checked.report;
+    let (foreign, earlier) = (report.count(FileReason::Foreign), state.status.passes.lost.as_deref());
+    let losses = || earlier.into_iter().chain([&report]).filter(|it| it.failed > 0);
+    let mut remark: String = losses().map(|it| format!("; lost and left out: {}", it.line())).collect();
+    if foreign > 0 {
         remark += &format!(
-            "; {} other files or directories at its path are not of that version, and stay out of the dataset: `fluvial op \
-             report {name}` lists them",
-            report.count(FileReason::Foreign)
+            "; {foreign} files or directories at its path are not of that version, and stay out of the dataset"
         );
+    }
+    if !remark.is_empty() {
+        state.status.operation.report = losses().next().cloned().or(checked.report);
+        remark += &format!("; see `fluvial op report {name}`");
     }
     Ok(remark)
 }

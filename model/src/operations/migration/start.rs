@@ -358,6 +358,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         relocation: if is_check { None } else { relocation_step(state) },
         bytes_per_second: operation.spec.bytes_per_second,
         location: location_sync::pass(operation, request.dataset),
+        without_lost: state.status.passes.lost.as_ref().filter(|_| !is_check).map(|report| report.rows_root.clone()),
     };
     let has_options = pass.restore.is_some() || pass.bytes_per_second.is_some();
     MigrateWork {

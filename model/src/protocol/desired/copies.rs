@@ -91,6 +91,11 @@ impl MigrateWork {
     }
 
     #[must_use]
+    pub fn without_lost(&self) -> Option<&str> {
+        self.pass.as_ref()?.without_lost.as_deref()
+    }
+
+    #[must_use]
     pub fn keeps_owners(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.keeps_owners)
     }
@@ -202,6 +207,9 @@ pub struct Pass {
     pub bytes_per_second: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub location: Option<LocationPass>,
+    /// The root of a file report. The version is copied without the files that it lists as lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub without_lost: Option<String>,
 }
 
 /// How the pass of a sync between locations differs from that of a named sync.

@@ -219,6 +219,8 @@ pub struct PassStatus {
     /// The places that earlier passes failed to read. The next pass reads another place, if there is one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreadable: Vec<String>,
+    /// The files that a cutover goes back without, because no copy has them.
+    pub lost: Option<Box<Summary>>,
     /// The stores that the next pass leaves to the agents of their own clusters.
     pub private_stores: Option<PrivateStores>,
     #[schemars(with = "Option<crate::schema::Time>")]
