@@ -70,7 +70,9 @@ impl FileError {
     /// Whether the source no longer has the file, so that trying again is useless.
     fn is_change(&self) -> bool {
         match self {
-            Self::Agent(AgentRequestError::Problem { problem, .. }) => problem.reason == Reason::SourceChanged,
+            Self::Agent(AgentRequestError::Problem { problem, .. }) => {
+                matches!(problem.reason, Reason::SourceChanged | Reason::Corrupt)
+            }
             Self::Short { .. } | Self::Changed(_) => true,
             Self::Agent(_) | Self::Hub(_) | Self::Long => false,
         }

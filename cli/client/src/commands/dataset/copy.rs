@@ -15,7 +15,7 @@ use fluvial_kinds::kinds::dataset::reference::{split_path, split_reference};
 use kube::Client;
 
 use self::copied::Copied;
-use self::download::Download;
+use self::download::{Download, Existing};
 use self::upload::Upload;
 use super::common;
 use crate::args::Namespace;
@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Overwrite existing files. A whole dataset then replaces the copy that this command made in DESTINATION, instead of going inside.
     #[arg(short, long)]
     force: bool,
+    /// Download only the files that DESTINATION lacks, and leave the others as they are.
+    #[arg(long, conflicts_with = "force")]
+    skip_existing: bool,
     /// The version to copy instead of the current one.
     #[arg(long)]
     root: Option<String>,
@@ -55,13 +58,14 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
 
 /// Uploads or downloads, depending on which argument names a dataset.
 async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
-    let Arguments { source, destination, force, root, namespace } = arguments;
+    let Arguments { source, destination, force, skip_existing, root, namespace } = arguments;
     let (namespace, local) = (namespace.of(client), Path::new(&source));
     let into = destination.to_str().filter(|text| text.contains(':')).and_then(in_dataset);
     match (in_dataset(&source), into) {
         (from, Some((dataset, path))) if from.is_none() || local.exists() => {
             let (name, version) = common::name_and_version(dataset, root.as_deref())?;
             ensure!(version.is_none(), "a version never changes: copy to {name}:{path}");
+            ensure!(!skip_existing, "--skip-existing is for downloads");
             let upload = Upload { client, source: format!("{}/source", common::path(namespace, name)?), force };
             let Copied { files, bytes, target } = upload.copy(local, path).await?;
             Ok(Copied { files, bytes, target: format!("{name}:{target} (version {})", upload.scanned().await?) })
@@ -73,7 +77,12 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
             }
             common::explain_time(client, namespace, (name, version)).await;
             let version = version.unwrap_or_default();
-            let download = Download::open(client, common::path(namespace, name)?, version, force).await?;
+            let existing = match (force, skip_existing) {
+                (true, _) => Existing::Overwrite,
+                (_, true) => Existing::Skip,
+                _ => Existing::Refuse,
+            };
+            let download = Download::open(client, common::path(namespace, name)?, version, existing).await?;
             download.copy(name, path.trim_matches('/'), destination).await
         }
         (None, _) => bail!("neither {source:?} nor {destination:?} is in a dataset: write one as NAME:PATH"),

@@ -14,9 +14,10 @@ use kube::Client;
 use serde_json::Value;
 
 use super::copied::Copied;
-use crate::client::{self, JSON};
+use crate::client::{self, Failure, JSON};
 use crate::commands::dataset::tree::{PAGE, joined, open, text};
 use crate::lines::chunk;
+use crate::output;
 
 /// Files fetched at once. An agent serves only a few reads from the hub at a time.
 const PARALLEL_FILES: usize = 4;
@@ -32,7 +33,24 @@ pub(super) struct Download<'a> {
     /// The dataset's API path.
     dataset: String,
     root: String,
-    force: bool,
+    existing: Existing,
+}
+
+/// What happens to a local file that is in the way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Existing {
+    Refuse,
+    Overwrite,
+    Skip,
+}
+
+/// What has become of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Copied,
+    Skipped,
+    /// No source or copy has the file's contents.
+    Lost,
 }
 
 /// An entry of the dataset that is to be copied, with its local destination.
@@ -79,6 +97,11 @@ fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()
     file.write_all_at(&data[start..], offset + start as u64)
 }
 
+/// Whether the hub has refused a download because no place has the file's contents.
+fn is_lost(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(409))
+}
+
 fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
@@ -95,10 +118,10 @@ fn stays_inside(target: &str, depth: usize) -> bool {
 
 impl<'a> Download<'a> {
     /// Starts a download of one version of a dataset. An empty `version` means the current one.
-    pub(super) async fn open(client: &'a Client, dataset: String, version: &str, force: bool) -> Result<Self> {
+    pub(super) async fn open(client: &'a Client, dataset: String, version: &str, existing: Existing) -> Result<Self> {
         let url = client::with_query(&format!("{dataset}/tree"), [("root", version), ("stat", "true")]);
         let root = text(&client::get(client, &url, JSON).await?, "root").to_owned();
-        Ok(Self { client, dataset, root, force })
+        Ok(Self { client, dataset, root, existing })
     }
 
     /// Downloads the file or directory at `path` in the dataset `name` to `target`.
@@ -109,8 +132,9 @@ impl<'a> Download<'a> {
         };
         let Found { source, entry } =
             found.with_context(|| format!("the dataset has no \"{path}\": see `fluvial dataset ls`"))?;
-        // With --force, a whole dataset replaces its earlier copy in the target, instead of going inside that copy.
-        let is_repeat = path.is_empty() && self.force && self.has_copy_in(&target);
+        // With --force or --skip-existing, a whole dataset updates its earlier copy in the target, instead of going
+        // inside that copy.
+        let is_repeat = path.is_empty() && self.existing != Existing::Refuse && self.has_copy_in(&target);
         if target.is_dir() && !is_repeat {
             target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
         }
@@ -201,23 +225,36 @@ impl<'a> Download<'a> {
     /// Copies an entry and everything below it.
     async fn tree(&self, top: Item) -> Result<Copied> {
         let top_target = top.target.display().to_string();
-        let (mut files, mut bytes, mut batch) = (0, 0, vec![top]);
+        let is_tree = top.entry["type"] == "directory";
+        let (mut files, mut bytes, mut skipped, mut lost, mut batch) = (0, 0, 0, 0, vec![top]);
         // Directories that are left to list, each with the name after which its next page begins.
         let mut pending = Vec::new();
         loop {
             let copies = futures::stream::iter(std::mem::take(&mut batch)).map(|item| async move {
                 let item = self.follow(item).await?;
-                let copied = self.entry(&item.source, &item.entry, &item.target).await;
-                copied.with_context(|| format!("writing {}", item.target.display())).map(|()| item)
+                match self.entry(&item.source, &item.entry, &item.target).await {
+                    Err(error) if is_tree && is_lost(&error) => {
+                        eprintln!("lost: {}", output::plain(&format!("{error:#}")));
+                        Ok((item, Outcome::Lost))
+                    }
+                    done => done.with_context(|| format!("writing {}", item.target.display())).map(|it| (item, it)),
+                }
             });
-            for item in copies.buffer_unordered(PARALLEL_FILES).try_collect::<Vec<_>>().await? {
-                if item.entry["type"] == "directory" {
-                    pending.push((item, String::new()));
-                } else if let Some(size) = item.entry["size"].as_u64() {
-                    (files, bytes) = (files + 1, bytes + size);
+            for (item, outcome) in copies.buffer_unordered(PARALLEL_FILES).try_collect::<Vec<_>>().await? {
+                match (outcome, item.entry["size"].as_u64()) {
+                    (Outcome::Skipped, _) => skipped += 1,
+                    (Outcome::Lost, _) => lost += 1,
+                    _ if item.entry["type"] == "directory" => pending.push((item, String::new())),
+                    (_, Some(size)) => (files, bytes) = (files + 1, bytes + size),
+                    (_, None) => {}
                 }
             }
             let Some((directory, after)) = pending.pop() else {
+                let count = |files| output::count(files, "file", "files");
+                if skipped > 0 {
+                    eprintln!("left {} as they are", output::count(skipped, "existing file", "existing files"));
+                }
+                ensure!(lost == 0, "{} could not be read; the other {} are in {top_target}", count(lost), count(files));
                 return Ok(Copied { files, bytes, target: top_target });
             };
             let Page { entries, next } = self.page(&directory.source, &after).await?;
@@ -260,21 +297,29 @@ impl<'a> Download<'a> {
         }
     }
 
-    async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<()> {
+    async fn entry(&self, source: &str, entry: &Value, target: &Path) -> Result<Outcome> {
         let existing = target.symlink_metadata().ok();
+        let is_merged = entry["type"] == "directory" && existing.as_ref().is_some_and(fs::Metadata::is_dir);
+        if existing.is_some() && !is_merged && self.existing == Existing::Skip {
+            return Ok(Outcome::Skipped);
+        }
         let mode = u32::from_str_radix(text(entry, "mode"), 8).ok().map(|mode| mode & 0o777);
         if entry["type"] == "directory" {
-            if !existing.is_some_and(|existing| existing.is_dir()) {
+            if !is_merged {
                 fs::DirBuilder::new().mode(mode.unwrap_or(0o755) | 0o700).create(target)?;
             }
-            return Ok(());
+            return Ok(Outcome::Copied);
         }
-        ensure!(existing.is_none() || self.force, "it exists: overwrite it with --force");
+        ensure!(
+            existing.is_none() || self.existing == Existing::Overwrite,
+            "it exists: overwrite it with --force, or leave it with --skip-existing"
+        );
         if entry["type"] == "symlink" {
             if existing.is_some() {
                 fs::remove_file(target)?;
             }
-            return Ok(std::os::unix::fs::symlink(text(entry, "target"), target)?);
+            std::os::unix::fs::symlink(text(entry, "target"), target)?;
+            return Ok(Outcome::Copied);
         }
         let file = tempfile::Builder::new().prefix(".fluvial-cp-").tempfile_in(target.parent().unwrap_or(target))?;
         let url =
@@ -289,6 +334,6 @@ impl<'a> Download<'a> {
             file.as_file().set_modified(UNIX_EPOCH + Duration::from_nanos(nanos))?;
         }
         file.persist(target)?;
-        Ok(())
+        Ok(Outcome::Copied)
     }
 }
