@@ -14,6 +14,7 @@
 //! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and the progress of their rotations ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/versions?version=` | the dataset's history ([`versions`]) |
+//! | `DELETE …/namespaces/NS/datasets/NAME/versions?path=&dryRun=` | a path is erased from the history ([`erasure`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/tags?tag=&version=&force=` | a tag is set or removed ([`versions`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/rollback?version=` | a rollback begins or ends ([`versions`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/loss?version=` | what going back to a version loses ([`cutover_plan`]) |
@@ -49,6 +50,7 @@ mod copies;
 mod credentials;
 mod cutover_plan;
 mod direct;
+mod erasure;
 mod export;
 mod file;
 mod grant_impact;
@@ -106,7 +108,10 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/fluvial.io/v1alpha1/hubs/keys", get(boxed(keys::show))),
         ("/apis/fluvial.io/v1alpha1/hubs/keys/{key}", post(boxed(keys::change))),
         ("/apis/fluvial.io/v1alpha1/hubs/recovery", get(boxed(snapshot::recovery)).delete(boxed(snapshot::settle))),
-        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/versions", get(boxed(versions::list))),
+        (
+            "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/versions",
+            get(boxed(versions::list)).delete(boxed(erasure::erase)),
+        ),
         (
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tags",
             put(boxed(versions::tag)).delete(boxed(versions::untag)),

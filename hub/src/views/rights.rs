@@ -61,6 +61,10 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
             Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, on(namespace, name, "")))
         }
+        // Erasing deletes files from copies.
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "versions"] if !method.is_safe() => {
+            Some((Verb::Delete, on(namespace, name, "copies")))
+        }
         _ if !method.is_safe() => None,
         ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, on("", "", ""))),
         ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => Some((Verb::List, on(namespace, "", ""))),

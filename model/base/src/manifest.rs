@@ -30,7 +30,7 @@ pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
 pub use build::{BuildError, Built, TreeBuilder};
 pub use diff::{Aspect, Change, Difference, diff};
 pub use hash::{BlockHash, Digest, HashError, Root, short_hash};
-pub use patch::{Edit, PatchError, patch};
+pub use patch::{Edit, PatchError, patch, removal};
 pub use path::{PathError, RelativePath};
 pub use read::{Listed, ReadError, Walk, list, lookup, totals, walk};
 pub use renames::Renames;

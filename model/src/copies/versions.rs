@@ -1,5 +1,6 @@
 //! ③⑧ A dataset's history: which manifests are one version, how long versions stay, and where their bytes are kept.
 
+pub mod erasure;
 mod keeping;
 pub mod lineage;
 pub mod openlineage;

@@ -4,6 +4,7 @@ mod change;
 mod common;
 mod consequences;
 mod copy;
+mod file_history;
 mod mounts;
 mod s3;
 mod share;

@@ -11,7 +11,7 @@ use super::build::{BuildError, Built, TreeBuilder, check_entry};
 use super::entry::{DIRECTORY_MODE, Entry, Totals};
 use super::hash::{BlockHash, Root};
 use super::path::RelativePath;
-use super::read::{Cursor, Pending, ReadError};
+use super::read::{Cursor, Pending, ReadError, lookup, walk};
 
 /// A path with its new entry, or `None` if the entry was removed. An edit does not affect the paths below it: a removed
 /// directory that still has entries stays, with the default mode.
@@ -47,6 +47,30 @@ pub fn patch<E: std::error::Error + 'static>(
     }
     let block = directory(Cursor::new(base.block(), Totals::default()), edits, 0, get, sink)?;
     Ok(Built { root: block.hash.into(), totals: block.totals })
+}
+
+/// The edits that take a path and everything below it out of a tree; none if the tree lacks the path. They end after
+/// `limit` entries below the path.
+///
+/// # Errors
+/// If the tree cannot be read.
+pub fn removal(
+    root: Root,
+    path: &RelativePath,
+    limit: usize,
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
+) -> Result<Vec<Edit>, ReadError> {
+    let mut edits = vec![(path.clone(), None)];
+    match lookup(root, path, get) {
+        Ok(None) | Err(ReadError::NotADirectory { .. }) => edits.clear(),
+        Ok(Some(Item::Directory { block, .. })) => {
+            for entry in walk(block.hash.into(), get).take(limit) {
+                edits.extend(path.join_path(&entry?.0).map(|below| (below, None)));
+            }
+        }
+        found => drop(found?),
+    }
+    Ok(edits)
 }
 
 /// Patches a directory whose path has `depth` components. All edits are below it.

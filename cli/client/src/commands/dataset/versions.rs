@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::dataset::history::{Lineage, Run, VersionId, VersionInfo};
+use fluvial_kinds::kinds::dataset::reference::split_path;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::common::{explain_time, name_and_version, path, scan_now};
+use super::file_history::{EraseArgs, FileHistory};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::objects;
@@ -24,8 +26,13 @@ const UNREADABLE_RESPONSE: &str = "reading the hub's response";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the versions of a dataset, with their tags and where their bytes are.
-    Versions(Target),
+    /// List the versions of a dataset, with their tags and where their bytes are. NAME:PATH shows one file's history.
+    Versions {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        erase: EraseArgs,
+    },
     /// Name a version, by default the sources as they are now. Copies that have it then keep its bytes.
     Tag {
         #[command(flatten)]
@@ -79,22 +86,33 @@ struct History<'a> {
 }
 
 pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
-    let (Command::Versions(target)
+    let (Command::Versions { target, .. }
     | Command::Lineage(target)
     | Command::Tag { target, .. }
     | Command::Untag { target, .. }
     | Command::Rollback { target, .. }) = command;
-    let (name, version) = name_and_version(&target.dataset, None)?;
-    explain_time(client, target.namespace.of(client), (name, version)).await;
-    let history = History { client, name, path: path(target.namespace.of(client), name)?, output: target.output };
+    let (dataset, file) =
+        if matches!(command, Command::Versions { .. }) { split_path(&target.dataset) } else { (&*target.dataset, "") };
+    let (name, version) = name_and_version(dataset, None)?;
+    let (namespace, file) = (target.namespace.of(client), file.trim_start_matches("./").trim_matches('/'));
+    let file_history = FileHistory { client, namespace, name, file, output: target.output };
+    explain_time(client, namespace, (name, version)).await;
+    let history = History { client, name, path: path(namespace, name)?, output: target.output };
     match command {
-        Command::Versions(_) => {
+        Command::Versions { erase, .. } if erase.erase => {
+            ensure!(!file.is_empty() && version.is_none(), "--erase takes a path and no version, as in {name}:PATH");
+            Box::pin(file_history.erase(erase)).await
+        }
+        Command::Versions { .. } if !file.is_empty() => {
+            Box::pin(file_history.print(history.versions(version).await?)).await
+        }
+        Command::Versions { .. } => {
             let answer = history.get("versions", version).await?;
             history.print(&(version_table(&answer["items"])? + &kept_space(&answer["keptBytes"])), &answer["items"])
         }
         Command::Tag { tag, force, timeout, .. } => {
             if version.is_none() {
-                Box::pin(scan_now(client, target.namespace.of(client), name)).await?;
+                Box::pin(scan_now(client, namespace, name)).await?;
             }
             history.tag(tag, version, *force, *timeout).await
         }

@@ -272,6 +272,28 @@ pub struct VersionInfo {
     pub unclaimed_in: Vec<String>,
 }
 
+/// The response to a request that erases a path from the history.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Erasure {
+    pub versions: Vec<ErasedVersion>,
+    /// The Storages whose copies have kept any of these versions.
+    pub storages: Vec<String>,
+}
+
+/// A version from which a path is erased.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ErasedVersion {
+    pub number: u64,
+    pub tags: Vec<String>,
+    /// The root that it had before.
+    pub old_root: String,
+    /// The version that has the same files as it has now, and takes its place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub merged_into: Option<u64>,
+}
+
 /// A job with the versions that it read and wrote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {

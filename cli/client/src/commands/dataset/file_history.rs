@@ -1,0 +1,172 @@
+//! `fluvial dataset versions NAME:PATH`: the history of one file or directory, and its erasure.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use fluvial_kinds::kinds::dataset::history::{ErasedVersion, Erasure, VersionInfo};
+use fluvial_kinds::kinds::{Dataset, Home};
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::common::{path, scan_now};
+use super::tree::text;
+use crate::args::duration;
+use crate::client::{self, JSON};
+use crate::objects;
+use crate::output::{self, Form};
+use crate::wait::WaitReason;
+
+/// Versions that are looked into at once.
+const PARALLEL_LOOKUPS: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Args)]
+pub struct EraseArgs {
+    /// Erase PATH from all versions, tags and restore points, and delete its bytes in the copies. Delete it at the source
+    /// first. This cannot be undone.
+    #[arg(long)]
+    pub erase: bool,
+    /// With --erase: only name the versions that would change.
+    #[arg(long, requires = "erase")]
+    dry_run: bool,
+    /// With --erase: how long to wait for the copies.
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    timeout: Duration,
+}
+
+/// A path in a dataset.
+pub(super) struct FileHistory<'a> {
+    pub client: &'a Client,
+    pub namespace: &'a str,
+    pub name: &'a str,
+    pub file: &'a str,
+    pub output: Form,
+}
+
+/// Whether two versions have the same entry. Only some versions know a file's digest.
+fn is_same(one: &Value, other: &Value) -> bool {
+    let has_other_digest = one["digest"].is_string() && other["digest"].is_string() && one["digest"] != other["digest"];
+    !has_other_digest
+        && ["type", "size", "mtime", "mode", "target", "bytes", "files"].iter().all(|key| one[key] == other[key])
+}
+
+impl FileHistory<'_> {
+    /// Prints what each of these versions has at the path.
+    pub(super) async fn print(&self, mut versions: Vec<VersionInfo>) -> Result<()> {
+        versions.retain(|info| !info.version.lacks_manifest);
+        let lookups = futures::stream::iter(&versions).map(|info| self.entry(info.version.number));
+        let entries: Vec<Value> = lookups.buffered(PARALLEL_LOOKUPS).try_collect().await?;
+        ensure!(entries.iter().any(Value::is_object), "no version of dataset \"{}\" has {:?}", self.name, self.file);
+        let (mut rows, mut items, mut before) = (Vec::new(), Vec::new(), &Value::Null);
+        for (info, entry) in versions.iter().zip(&entries) {
+            let change = match (std::mem::replace(&mut before, entry), entry) {
+                (Value::Null, Value::Null) => continue,
+                (Value::Null, _) => "added",
+                (_, Value::Null) => "removed",
+                (before, _) if is_same(before, entry) => "same",
+                _ => "changed",
+            };
+            let VersionInfo { version, kept_in, readable, .. } = info;
+            let size = entry["size"].as_u64().or(entry["bytes"].as_u64());
+            let copies = match (kept_in.as_slice(), readable) {
+                _ if entry.is_null() => "-".to_owned(),
+                ([], true) => "source".to_owned(),
+                ([], false) => "none".to_owned(),
+                (storages, _) => storages.join(","),
+            };
+            let modified = text(entry, "mtime").parse::<jiff::Timestamp>().map(|time| format!("{time:.0}"));
+            rows.push(vec![
+                version.number.to_string(),
+                format!("{:.0}", version.time),
+                change.to_owned(),
+                size.map_or_else(|| "-".to_owned(), output::bytes),
+                modified.unwrap_or_else(|_| "-".to_owned()),
+                copies,
+            ]);
+            items.push(json!({ "version": version.number, "time": version.time, "change": change, "entry": entry, "keptIn": kept_in }));
+        }
+        if self.output != Form::Table {
+            return output::value(&items.into(), self.output);
+        }
+        output::print(&output::table(
+            &["VERSION", "TIME", "CHANGE", "SIZE", "MODIFIED", "COPIES"].map(str::to_owned),
+            rows,
+            &[3],
+        ))
+    }
+
+    /// The entry at the path in a version, or null.
+    async fn entry(&self, number: u64) -> Result<Value> {
+        let (url, number) = (format!("{}/tree", path(self.namespace, self.name)?), number.to_string());
+        let url = client::with_query(&url, [("root", number.as_str()), ("path", self.file), ("stat", "true")]);
+        match client::get(self.client, &url, JSON).await {
+            // With status 400, the version has a file in place of one of the path's directories.
+            Err(failure) if matches!(failure.code(), Some(400 | 404)) => Ok(Value::Null),
+            found => Ok(found?["items"][0].take()),
+        }
+    }
+
+    pub(super) async fn erase(&self, arguments: &EraseArgs) -> Result<()> {
+        let Self { client, namespace, name, file, .. } = *self;
+        Box::pin(scan_now(client, namespace, name)).await?;
+        let query = [("path", file)].into_iter().chain(arguments.dry_run.then_some(("dryRun", "All")));
+        let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
+        let (deadline, mut waiting) = (Instant::now() + arguments.timeout, WaitReason::new());
+        let answer = loop {
+            match client::write(client, Method::DELETE, &url, None).await {
+                Err(failure) if failure.code() == Some(503) && Instant::now() < deadline => {
+                    waiting.update(&failure.to_string());
+                }
+                answer => break answer?,
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        let erasure: Erasure = serde_json::from_value(answer.clone()).context("reading the hub's response")?;
+        if !arguments.dry_run {
+            self.wait_for_copies(&erasure, deadline).await?;
+        }
+        if self.output != Form::Table {
+            return output::value(&answer, self.output);
+        }
+        let (verb, storages) = (if arguments.dry_run { "would be" } else { "is" }, erasure.storages.join(", "));
+        let storages = if storages.is_empty() { storages } else { format!(", and from the copies in {storages}") };
+        let lines: String = erasure.versions.iter().map(describe).collect();
+        output::print(&format!("{file:?} {verb} erased from these versions{storages}:{lines}"))?;
+        eprintln!(
+            "note: this does not reach backups, caches, the same contents at other paths, earlier sources, or the old object \
+             versions of a bucket"
+        );
+        Ok(())
+    }
+
+    async fn wait_for_copies(&self, erasure: &Erasure, deadline: Instant) -> Result<()> {
+        let mut waiting = WaitReason::new();
+        loop {
+            let dataset = objects::require::<Dataset>(self.client, self.namespace, self.name).await?;
+            let homes = dataset.status.unwrap_or_default().homes;
+            let Some(home) = homes.iter().find(|home| is_pending(home, erasure)) else { return Ok(()) };
+            let why = format!("the copy in {} has yet to delete it", home.storage);
+            if Instant::now() >= deadline {
+                bail!("{:?} has left the history, but {why}; it does so when it can be reached", self.file);
+            }
+            waiting.update(&why);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Whether a copy still has the erased bytes, or a description with their name.
+fn is_pending(home: &Home, erasure: &Erasure) -> bool {
+    let has_bytes = erasure.versions.iter().any(|version| home.keeping.written_for.contains(&version.old_root));
+    has_bytes || home.claim.description.as_ref().is_some_and(|it| it.series > 0 && it.written.is_none())
+}
+
+fn describe(ErasedVersion { number, tags, merged_into, .. }: &ErasedVersion) -> String {
+    let tags = if tags.is_empty() { String::new() } else { format!(" ({})", tags.join(", ")) };
+    let merged = merged_into.map(|other| format!(", which is then the same as version {other} and gives way to it"));
+    format!("\n  version {number}{tags}{}", merged.unwrap_or_default())
+}

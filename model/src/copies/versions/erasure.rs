@@ -1,0 +1,201 @@
+//! ① Erases a path from all earlier versions of a dataset.
+//!
+//! Each version gets a manifest without the path. Nothing else is needed to remove the bytes: the maintenance of each
+//! copy deletes the set-aside files that no kept manifest names.
+//!
+//! Invariants: the sources and the copies' own files are never changed; a root still names at most one version.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use thiserror::Error;
+
+use crate::copies::claims::Hold;
+use crate::copies::kept;
+use crate::kinds::dataset::history::{ErasedVersion, Erasure, Gap, Version, listing_hash};
+use crate::kinds::{DatasetStatus, Home, HomeState};
+use crate::manifest::{Built, RelativePath, Root};
+
+/// The most entries that one request erases from a version.
+pub const MAX_ENTRIES: usize = 100_000;
+
+/// Why a path is not erased.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum Refusal {
+    #[error("no version has it")]
+    Unknown,
+    #[error("the current version has it: delete it at the source, and let the copies follow")]
+    AtSource,
+    #[error("the copy in {0} still has it among its own files: sync that copy or remove it")]
+    InCopy(String),
+    #[error("version {0} has it and is in use: end its mounts, placements and jobs, or its rollback")]
+    InUse(u64),
+    #[error("{0}")]
+    NotOwner(String),
+    /// The request can be repeated in a moment.
+    #[error("the copy in {0} is being written")]
+    Busy(String),
+}
+
+/// The roots that must be searched for the path.
+#[must_use]
+pub fn roots(status: &DatasetStatus) -> Vec<Root> {
+    let versions = status.versions.iter().filter(|version| !version.lacks_manifest).map(|version| &version.root);
+    let mut roots: Vec<&String> = versions.chain(status.homes.iter().map(|home| &home.root)).collect();
+    roots.sort();
+    roots.dedup();
+    roots.into_iter().filter_map(|root| root.parse().ok()).collect()
+}
+
+/// Replaces manifests by those in `rewritten`, which has an entry for each of the [`roots`] that has the path.
+///
+/// # Errors
+/// See [`Refusal`]; nothing is changed then.
+pub fn erase(
+    status: &mut DatasetStatus,
+    path: &RelativePath,
+    rewritten: &BTreeMap<String, Built>,
+) -> Result<Erasure, Refusal> {
+    check(status, rewritten)?;
+    let keepers = status.homes.iter().filter(|home| home.kept.iter().any(|root| rewritten.contains_key(root)));
+    let mut erasure = Erasure { storages: keepers.map(|home| home.storage.clone()).collect(), ..Erasure::default() };
+    status.next_version = status.next_version.max(status.versions.last().map_or(0, |last| last.number + 1));
+    // The later of two equal versions stays, so the newest is rewritten first.
+    for at in (0..status.versions.len()).rev() {
+        let Some(Built { root, totals }) = rewritten.get(&status.versions[at].root) else { continue };
+        let (old, root, current) = (status.versions.remove(at), root.to_string(), status.version);
+        status.homes.iter_mut().for_each(|home| replace_root(home, path, &old.root, &root));
+        let same = status.versions.iter_mut().find(|other| other.has_root(&root));
+        let merged_into = same.as_ref().map(|same| same.number);
+        erasure.versions.insert(
+            0,
+            ErasedVersion { number: old.number, tags: old.tags.clone(), old_root: old.root.clone(), merged_into },
+        );
+        if let Some(same) = same {
+            merge(same, old, current);
+            continue;
+        }
+        let (files, directories, bytes, listing) = (totals.files, totals.dirs, totals.bytes, listing_hash(&root));
+        let version =
+            Version { root, listing, files, directories, bytes, aliases: Vec::new(), known_digests: None, ..old };
+        status.versions.insert(at, version);
+    }
+    // A new series of entries replaces the old one, whose manifests have the name.
+    status.homes.iter_mut().flat_map(|home| &mut home.claim.description).for_each(|it| it.written = None);
+    Ok(erasure)
+}
+
+fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<(), Refusal> {
+    let has_path = |version: &&Version| rewritten.contains_key(&version.root);
+    if let Some(version) = status.kept_versions().filter(has_path).find(|it| it.in_use) {
+        return Err(Refusal::InUse(version.number));
+    } else if let Some(version) = status.current_version().filter(has_path) {
+        return Err(if status.rollback.is_some() { Refusal::InUse(version.number) } else { Refusal::AtSource });
+    } else if status.version_at_sources().filter(has_path).is_some() {
+        return Err(Refusal::AtSource);
+    }
+    for home in status.homes.iter().filter(|home| home.state != HomeState::Removing) {
+        let is_described = home.claim.description.as_ref().is_some_and(|it| it.writing.is_some());
+        if home.keeping.pass.is_some() || home.keeping.maintenance.is_some() || is_described {
+            return Err(Refusal::Busy(home.storage.clone()));
+        } else if rewritten.contains_key(&home.root) {
+            return Err(Refusal::InCopy(home.storage.clone()));
+        } else if let Some(hold) = Hold::of(home) {
+            return Err(Refusal::NotOwner(hold.into_message()));
+        }
+    }
+    if status.versions.iter().any(|it| has_path(&it)) { Ok(()) } else { Err(Refusal::Unknown) }
+}
+
+/// Has a copy keep the manifest `new` in place of `old`. `old` stays in `written_for`, which makes a maintenance due.
+fn replace_root(home: &mut Home, path: &RelativePath, old: &String, new: &str) {
+    home.keeping.lacking.remove(old);
+    // If the erased file is the one that is known to be lost, the next pass or verification finds any others.
+    if let Some(lost) = home.keeping.damaged.remove(old)
+        && !RelativePath::parse(&lost).is_ok_and(|lost| lost.strip_prefix(path).is_some())
+    {
+        home.keeping.damaged.insert(new.to_owned(), lost);
+    }
+    if home.kept.contains(old) {
+        home.kept.retain(|root| root != old);
+        kept::add(&mut home.kept, new);
+        kept::add(&mut home.keeping.written_for, old);
+        kept::add(&mut home.keeping.written_for, new);
+    }
+}
+
+/// Gives `version` the tags, the restore point and the periods of `other`, which has the same files.
+fn merge(version: &mut Version, other: Version, current: u64) {
+    let mut periods: Vec<_> = version.periods(version.number == current).chain(other.periods(false)).collect();
+    periods.sort_by_key(|period| *period.start());
+    version.gaps.clear();
+    let mut end = periods.first().map_or(version.time, |first| *first.start());
+    version.time = end;
+    for period in periods {
+        if end < *period.start() {
+            version.add_gap(Gap { from: end, until: *period.start() });
+        }
+        end = end.max(*period.end());
+    }
+    version.replaced_time = Some(end).filter(|_| version.number != current);
+    version.tags.extend(other.tags);
+    let points = version.restore_point.into_iter().chain(other.restore_point);
+    version.restore_point = points.max_by_key(|point| point.expiry().unwrap_or(Timestamp::MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::manifest::{BlockHash, Totals};
+
+    fn root(name: &str) -> Root {
+        BlockHash::of(name.as_bytes()).into()
+    }
+
+    /// Versions 1 and 2 have the path, and version 2 is version 3 without it.
+    fn before() -> (DatasetStatus, BTreeMap<String, Built>) {
+        let time = |second: i64| Timestamp::from_second(second).unwrap();
+        let home = json!({
+            "storage": "st", "cluster": "a", "uri": "s3://st/d", "root": root("3"), "bytes": 1, "files": 1, "state": "Ready",
+            "verifiedTime": time(30), "kept": [root("1"), root("2")],
+        });
+        let versions = json!([
+            { "number": 1, "root": root("1"), "time": time(10), "replacedTime": time(20), "restorePoint": {} },
+            { "number": 2, "root": root("2"), "time": time(20), "replacedTime": time(30), "tags": ["v2"] },
+            { "number": 3, "root": root("3"), "time": time(30) },
+        ]);
+        let status = serde_json::from_value(json!({ "version": 3, "versions": versions, "homes": [home] })).unwrap();
+        let entry = |(old, new)| (root(old).to_string(), Built { root: root(new), totals: Totals::default() });
+        (status, [("1", "1 erased"), ("2", "3")].map(entry).into())
+    }
+
+    #[test]
+    fn versions_keep_their_numbers_tags_and_times_unless_they_become_equal() {
+        let (mut status, rewritten) = before();
+        let erasure = erase(&mut status, &RelativePath::parse("secret").unwrap(), &rewritten).unwrap();
+        let merged: Vec<_> = erasure.versions.iter().map(|it| (it.number, it.merged_into)).collect();
+        assert_eq!(merged, [(1, None), (2, Some(3))]);
+        let number = |reference| status.resolve_at(reference, Timestamp::MAX).unwrap().number;
+        assert_eq!(["1", "v2", "1970-01-01T00:00:15", "1970-01-01T00:00:25"].map(number), [1, 3, 1, 3]);
+        assert!(status.versions.iter().all(|version| status.homes[0].supplies(version)));
+        assert!(rewritten.keys().all(|old| !status.has_root(old) && !status.homes[0].kept.contains(old)));
+    }
+
+    #[test]
+    fn a_path_that_a_copy_or_a_reader_still_has_is_not_erased() {
+        type Change = fn(&mut DatasetStatus);
+        let cases: [(Change, Refusal); 4] = [
+            (|status| status.version = 2, Refusal::AtSource),
+            (|status| status.homes[0].root = root("2").to_string(), Refusal::InCopy("st".into())),
+            (|status| status.versions[0].in_use = true, Refusal::InUse(1)),
+            (|status| status.homes[0].keeping.pass = Some("sync".into()), Refusal::Busy("st".into())),
+        ];
+        for (change, refusal) in cases {
+            let (mut status, rewritten) = before();
+            change(&mut status);
+            assert_eq!(erase(&mut status, &RelativePath::parse("secret").unwrap(), &rewritten), Err(refusal));
+        }
+    }
+}
