@@ -78,8 +78,10 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::ENOSPC));
     assert!(fs::read(at("last.ckpt")).unwrap() == good);
     drop(file);
-    assert!(!shell(&mount.directory, "head -c 20000000 /dev/zero > last.ckpt").output().unwrap().status.success());
-    assert!(bed.minio.get_object("data", "last.ckpt") == good);
+    for writer in ["head -c 20000000 /dev/zero", "(echo first; /bin/true; head -c 20000000 /dev/zero)"] {
+        assert!(!shell(&mount.directory, &format!("{writer} > last.ckpt")).output().unwrap().status.success());
+        assert!(bed.minio.get_object("data", "last.ckpt") == good, "{writer}");
+    }
     assert!(shell(&mount.directory, ": > last.ckpt").status().unwrap().success());
     assert_eq!(bed.minio.get_object("data", "last.ckpt"), b"");
     drop(shards);

@@ -37,6 +37,7 @@ pub mod gate;
 mod handlers;
 mod links;
 pub mod nodes;
+mod openers;
 mod path_locks;
 mod read_order;
 pub mod s3;

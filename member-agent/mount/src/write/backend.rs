@@ -225,8 +225,8 @@ pub trait OpenFile: Send + Sync {
     /// If the backend fails.
     fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
 
-    /// Whether [`OpenFile::flush`] would replace what the write target has with an empty file.
-    fn would_store_empty_file(&self) -> bool {
+    /// Whether [`OpenFile::flush`] would store an empty file, or discard all that the write target has at its path.
+    fn would_discard_contents(&self) -> bool {
         false
     }
 

@@ -335,12 +335,12 @@ impl Filesystem for WritableFs {
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let how = open_mode(flags);
+        let (how, thread) = (open_mode(flags), req.pid());
         let changes: &[INodeNo] = if how.truncate { std::slice::from_ref(&ino) } else { &[] };
         let reply = self.requests.track(req, changes, reply);
         let effect = (how.write || how.truncate).then_some(Effect::OpensForWriting);
         self.gated_call(effect, [ino], reply, move |shared, reply| {
-            let opened = shared.open(ino, how);
+            let opened = shared.open(ino, how, thread);
             let close = |opened: Opened| shared.release(ino, opened.handle);
             respond!(reply, opened, |opened| respond_opened(reply, opened), close);
         });
@@ -357,9 +357,9 @@ impl Filesystem for WritableFs {
         reply: ReplyCreate,
     ) {
         let (name, attrs) = (text(name), create_attrs(req, mode, umask));
-        let reply = self.requests.track(req, &[parent], reply);
+        let (thread, reply) = (req.pid(), self.requests.track(req, &[parent], reply));
         self.gated_call(Some(Effect::OpensForWriting), [parent], reply, move |shared, reply| {
-            let made = name.and_then(|name| shared.create(parent, &name, attrs, open_mode(OpenFlags(flags))));
+            let made = name.and_then(|name| shared.create(parent, &name, attrs, open_mode(OpenFlags(flags)), thread));
             match (made, reply.take()) {
                 (Ok((attr, Opened { handle, flags, backing: None })), Some(reply)) => {
                     reply.created(&Duration::ZERO, &attr, shared.generation, handle, flags);

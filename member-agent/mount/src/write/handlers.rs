@@ -26,6 +26,7 @@ use crate::write::debounce::WriteNotifier;
 use crate::write::gate::Gate;
 use crate::write::links;
 use crate::write::nodes::{Nodes, bad_path};
+use crate::write::openers::Openers;
 use crate::write::path_locks::{Lock, PathLocks};
 use crate::write::targets::WriteTargets;
 
@@ -57,6 +58,7 @@ pub(super) struct Shared {
     pub(super) directories: Mutex<HashMap<u64, Arc<Vec<Listed>>>>,
     /// For each open handle, whether it has written since its last flush. `None` for a read-only handle.
     written: Mutex<HashMap<u64, Option<bool>>>,
+    openers: Openers,
     pub(super) next_handle: AtomicU64,
     pub(super) transfers: Arc<Semaphore>,
     pub(super) write_notifier: Arc<WriteNotifier>,
@@ -137,6 +139,7 @@ impl Shared {
             paths: PathLocks::default(),
             directories: Mutex::default(),
             written: Mutex::default(),
+            openers: Openers::default(),
             next_handle: AtomicU64::new((generation << 32) + 1),
             transfers: Arc::new(Semaphore::new(transfers)),
             write_notifier,
@@ -275,7 +278,7 @@ impl Shared {
     }
 
     /// Creates a handle for a file that was just opened.
-    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode) -> Done<Opened> {
+    fn add(&self, number: u64, file: Arc<dyn OpenFile>, how: OpenMode, thread: u32) -> Done<Opened> {
         let (identity, size) = file.attr().map_or((None, 0), |attr| (Some(attr.identity), attr.size));
         let writes = how.write || how.truncate;
         let large = if !writes && size > backing::MIN_BYTES { file.for_passthrough() } else { None };
@@ -289,6 +292,7 @@ impl Shared {
         };
         self.written().insert(handle, writes.then_some(how.truncate));
         if writes {
+            self.openers.add(handle, number, thread);
             self.gate.opened();
         } else {
             // This process does not see passthrough reads, so count the whole file as read.
@@ -305,11 +309,11 @@ impl Shared {
         if self.targets().is_engine() { ENGINE_TTL } else { Duration::ZERO }
     }
 
-    pub(super) fn open(&self, ino: INodeNo, how: OpenMode) -> Done<Opened> {
-        self.locked(Lock::Exclusive, |nodes| path_of_file(nodes, ino), |[path]| self.open_at(ino, path, how))
+    pub(super) fn open(&self, ino: INodeNo, how: OpenMode, thread: u32) -> Done<Opened> {
+        self.locked(Lock::Exclusive, |nodes| path_of_file(nodes, ino), |[path]| self.open_at(ino, path, how, thread))
     }
 
-    fn open_at(&self, ino: INodeNo, path: &RelativePath, how: OpenMode) -> Done<Opened> {
+    fn open_at(&self, ino: INodeNo, path: &RelativePath, how: OpenMode, thread: u32) -> Done<Opened> {
         let (is_gone, open) = {
             let nodes = self.nodes();
             nodes.check_attached(ino.0)?;
@@ -331,7 +335,7 @@ impl Shared {
             // The negative offset keeps the cached pages.
             let _ = notifier.inval_inode(ino, -1, 0);
         }
-        self.add(ino.0, file, how)
+        self.add(ino.0, file, how, thread)
     }
 
     pub(super) fn create(
@@ -340,12 +344,13 @@ impl Shared {
         name: &str,
         attrs: CreateAttrs,
         how: OpenMode,
+        thread: u32,
     ) -> Done<(FileAttr, Opened)> {
         self.at_name((parent, name), Lock::Exclusive, |path| {
             let file = self.targets().create(path, attrs, how)?;
             let attr = file.attr()?;
             let number = self.nodes().enter(parent.0, name, &attr);
-            let opened = self.add(number, file, OpenMode { truncate: true, ..how })?;
+            let opened = self.add(number, file, OpenMode { truncate: true, ..how }, thread)?;
             Ok((file_attr(number, &attr), opened))
         })
     }
@@ -357,9 +362,11 @@ impl Shared {
     /// Handles a `close`. Closing a read-only handle must not store the file, because a writer may be only halfway
     /// through it.
     pub(super) fn flush(&self, ino: INodeNo, fh: FileHandle, thread: u32) -> Done<()> {
-        let is_read_only = self.written().get(&fh.0) == Some(&None);
-        // A shell's `>` duplicates the descriptor and closes the first one, before its command has written anything.
-        if is_read_only || (self.file(ino, fh)?.would_store_empty_file() && has_open_for_writing(thread, ino)) {
+        if self.written().get(&fh.0) == Some(&None) {
+            return Ok(());
+        }
+        let file = self.file(ino, fh)?;
+        if file.would_discard_contents() && self.openers.is_still_open(fh.0, thread, file.attr()?.size == 0) {
             return Ok(());
         }
         self.settle(ino, fh, |file| file.flush())
@@ -397,6 +404,7 @@ impl Shared {
             self.write_notifier.record_write();
         }
         if wrote.is_some() {
+            self.openers.remove(fh.0);
             self.gate.closed();
         }
     }
@@ -461,17 +469,6 @@ impl Shared {
         }
         self.forgetting.store(false, Ordering::Release);
     }
-}
-
-/// Whether a thread still has a descriptor through which it can write to an inode. False if the thread cannot be seen.
-fn has_open_for_writing(thread: u32, ino: INodeNo) -> bool {
-    let is_writer = |info: String| {
-        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-        let flags = field("flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok()).unwrap_or(libc::O_RDONLY);
-        field("ino:") == Some(&ino.0.to_string()) && flags & libc::O_ACCMODE != libc::O_RDONLY
-    };
-    let descriptors = std::fs::read_dir(format!("/proc/{thread}/fdinfo")).into_iter().flatten().flatten();
-    descriptors.filter_map(|entry| std::fs::read_to_string(entry.path()).ok()).any(is_writer)
 }
 
 fn child(nodes: &Nodes, parent: INodeNo, name: &str) -> Done<RelativePath> {

@@ -430,9 +430,10 @@ impl OpenFile for Staged {
         Ok(self)
     }
 
-    fn would_store_empty_file(&self) -> bool {
+    fn would_discard_contents(&self) -> bool {
         let content = self.content();
-        content.size == 0 && content.is_dirty()
+        let is_truncated = content.chunks.base.as_ref().is_some_and(|base| base.valid_bytes == 0);
+        (content.size == 0 || is_truncated) && content.is_dirty() && content.failure.is_none()
     }
 
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
