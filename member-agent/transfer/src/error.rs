@@ -211,7 +211,8 @@ pub enum TransferError {
     },
     /// Neither a copy nor its area has a file of a kept version.
     #[error(
-        "read {backend}: {path:?} was changed or removed before it could be set aside; only another copy or a backup has it"
+        "read {backend}: {path:?} is damaged in this copy, or was changed or removed before it could be set aside; only another \
+         copy or a backup has it, and `fluvial verify --repair` looks for one"
     )]
     NotKept {
         /// The version and its copy.

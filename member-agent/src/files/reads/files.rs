@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::fs;
+use std::io::Seek as _;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::sync::Arc;
@@ -44,6 +45,10 @@ use crate::state::usage::Meter;
 const OPEN_PLACES: usize = 128;
 /// How many sources and copies have their recent failures remembered.
 const KNOWN_PLACES: usize = 4096;
+/// How many checked files of copies are remembered.
+const KNOWN_FILES: usize = 65_536;
+/// A larger file of a copy is handed out without a check, which would make its reader wait too long.
+const MAX_CHECKED_BYTES: u64 = 256 << 20;
 /// Shorter than the hub's timeout, so that an unresponsive store is reported as the cause.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -63,6 +68,8 @@ pub struct Files {
     health: Cache<blake3::Hash, Arc<Health>>,
     /// The places that have delivered wrong contents for a digest.
     wrong_files: Cache<(blake3::Hash, Option<Digest>), ()>,
+    /// The files of copies that were found to have a digest, with their inode numbers and change times.
+    intact_files: Cache<(Digest, u64, i64, i64), ()>,
     cache_bytes: AtomicU64,
     peer_bytes: AtomicU64,
     source_bytes: AtomicU64,
@@ -131,6 +138,7 @@ impl Files {
             sources,
             health: Cache::new(KNOWN_PLACES),
             wrong_files: Cache::new(KNOWN_PLACES),
+            intact_files: Cache::new(KNOWN_FILES),
             cache_bytes,
             peer_bytes,
             source_bytes,
@@ -311,7 +319,9 @@ impl View {
         };
         first_success(&health, attempt, on_outage).await.map_err(|errors| {
             // Prefer a transient error, so that the reader tries again while some copy is only unreachable.
-            errors.into_iter().min_by_key(|error| !error.is_transient()).unwrap_or_else(|| ReadError::changed(path))
+            let error = errors.into_iter().min_by_key(|error| !error.is_transient());
+            let has_avoided = order.len() < self.places.len();
+            error.filter(|error| error.is_transient() || !has_avoided).unwrap_or_else(|| ReadError::mismatch(path))
         })
     }
 
@@ -333,11 +343,49 @@ impl View {
         if digest.is_none_or(|digest| digest == Digest::of(&data)) { Ok(data) } else { Err(ReadError::mismatch(path)) }
     }
 
+    /// Whether a file that was opened at a place has its digest, as far as that is checked. A file that has passed is
+    /// not read again while it stays unchanged.
+    async fn is_intact(&self, place: &Place, file: &File, opened: &fs::File) -> bool {
+        let is_checked = !place.version.check_mtime && file.size <= MAX_CHECKED_BYTES;
+        let Some(digest) = file.digest.filter(|_| is_checked) else { return true };
+        let Ok((found, opened)) = opened.metadata().and_then(|found| Ok((found, opened.try_clone()?))) else {
+            return false;
+        };
+        let key = (digest, found.ino(), found.ctime(), found.ctime_nsec());
+        if self.files.intact_files.get(&key).is_some() {
+            return true;
+        }
+        // The duplicate shares its offset with the descriptor that is handed out.
+        let hash = move || {
+            let digest = *blake3::Hasher::new().update_reader(&opened)?.finalize().as_bytes();
+            (&opened).rewind().map(|()| Digest::from_bytes(digest))
+        };
+        let is_intact = matches!(fluvial_runtime::spawn_blocking(hash).await, Ok(Ok(found)) if found == digest);
+        if is_intact {
+            self.files.intact_files.insert(key, ());
+        }
+        is_intact
+    }
+
+    fn avoid(&self, place: &Place, path: &RelativePath, file: &File) {
+        let (path, uri) = (path.as_str(), place.endpoints.first().map(|endpoint| endpoint.uri.to_string()));
+        tracing::warn!(path, place = uri, "a place has delivered a file with the wrong digest");
+        self.files.wrong_files.insert((place.key, file.digest), ());
+    }
+
     /// See [`Sources::open_local`]. If that fails and there are fallbacks, this returns `None`, and the caller reads
     /// the file in ranges.
     async fn open_local(&self, path: &RelativePath, file: &File) -> Result<Option<fs::File>, ReadError> {
         let Some((first, fallbacks)) = self.places.split_first() else { return Ok(None) };
-        let open = async { self.sources(first).await?.open_local(&first.version, path, file).await };
+        let open = async {
+            match self.sources(first).await?.open_local(&first.version, path, file).await? {
+                Some(opened) if !self.is_intact(first, file, &opened).await => {
+                    self.avoid(first, path, file);
+                    Err(ReadError::mismatch(path))
+                }
+                opened => Ok(opened),
+            }
+        };
         if fallbacks.is_empty() {
             open.await
         } else if first.health.has_failed() {
@@ -373,9 +421,7 @@ impl Reader {
     pub(super) fn avoid_places(&self) {
         let used = self.used_places.load(Ordering::Relaxed);
         for (_, place) in self.view.places.iter().enumerate().filter(|(at, _)| used & 1 << at != 0) {
-            let (path, uri) = (self.path.as_str(), place.endpoints.first().map(|endpoint| endpoint.uri.to_string()));
-            tracing::warn!(path, place = uri, "a place has delivered a file with the wrong digest");
-            self.view.files.wrong_files.insert((place.key, self.file.digest), ());
+            self.view.avoid(place, &self.path, &self.file);
         }
     }
 
