@@ -254,3 +254,12 @@ def test_a_damaged_copy_on_this_machine_is_not_read(client, dataset, source, tmp
         file.write_bytes(file.read_bytes()[:-1] + b"?")
     dataset.refresh()
     assert (dataset.read_bytes("readme"), dataset.read_bytes("large")) == (b"hello", LARGE)
+
+
+def test_appends_in_a_transaction_add_up(out):
+    out.write_bytes("log", b"0")
+    with out.fs.transaction:
+        for name, mode, data in [("log", "ab", b"1"), ("log", "ab", b"2"), ("new", "wb", b"a"), ("new", "ab", b"b")]:
+            with out.open(name, mode) as file:
+                file.write(data)
+    assert (out.read_bytes("log"), out.read_bytes("new")) == (b"012", b"ab")

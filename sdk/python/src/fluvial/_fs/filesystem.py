@@ -284,7 +284,9 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                 file: StagedFile = unless_complete.enter_context(writer.create(inner, path, mode))
             else:
                 file = unless_complete.enter_context(StagedFile(path, mode, store, autocommit))
-            if mode[0] in "ar":
+            pending = self.transaction.files if self._intrans else ()
+            earlier = [one for one in pending if isinstance(one, StagedFile) and one.path == path]
+            if mode[0] in "ar" and not any(one.copy_to(file) for one in reversed(earlier)):
                 try:
                     old = writer.open(inner) if isinstance(writer, Source) else self.open(path)
                 except FileNotFoundError:
@@ -293,7 +295,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                 else:
                     with old:
                         shutil.copyfileobj(old, file, MAX_READAHEAD)
-                    file.seek(0, os.SEEK_END if mode[0] == "a" else os.SEEK_SET)
+            file.seek(0, os.SEEK_END if mode[0] == "a" else os.SEEK_SET)
             unless_complete.pop_all()
         return file
 

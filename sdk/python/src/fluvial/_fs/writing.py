@@ -82,6 +82,16 @@ class StagedFile(io.BufferedIOBase):
         self._file.truncate(size)
         return size
 
+    def copy_to(self, other: StagedFile) -> bool:
+        """Copies what waits for the end of a transaction. False if the file has been discarded."""
+        if self._file.closed:
+            return False
+        position = self._file.tell()
+        self._file.seek(0)
+        shutil.copyfileobj(self._file, other, MAX_MEMORY_BYTES)
+        self._file.seek(position)
+        return True
+
     def close(self) -> None:
         super().close()
         if self._autocommit:
