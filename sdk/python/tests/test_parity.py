@@ -32,16 +32,17 @@ COUNTERPARTS = {
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
     **{name: [Client.ls, FS.ls, *PINNED, ACCESS, {"long": "detail"}] for name in ("ls", "dataset ls")},
     "dataset cat": [Dataset.read_bytes, *PINNED],
-    "dataset cp": [FS.get, FS.put, *PINNED, {"force": "fsspec overwrites"}],
+    "dataset cp": [FS.get, FS.put, *PINNED, dict.fromkeys(("force", "skip-existing"), "fsspec overwrites")],
     "dataset diff": [Dataset.diff, {"exit-code": "an empty list is false"}],
     "dataset tag": [Dataset.tag, {"timeout": "it warns while a sync is running"}],
+    "dataset versions": [Dataset.versions, Dataset.erase],
     "dataset rollback": [Dataset.rollback, Dataset.release],
     "dataset s3": [Dataset.s3, {"format": "S3Access has the values"}],
     "dataset share": [Dataset.share, {"with": "users", "with-group": "groups"}],
     "dataset unshare": [Dataset.unshare, {"with": "users", "with-group": "groups"}],
     **{
         f"dataset {name}": [getattr(Dataset, name)]
-        for name in ("versions", "untag", "lineage", "rescan", "report", "free", "rename")
+        for name in ("untag", "lineage", "rescan", "report", "free", "rename")
     },
     "storage create": [Client.create_storage, {"uri": "location"}],
     "storage check": [Storage.diagnose],

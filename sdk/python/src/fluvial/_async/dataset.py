@@ -263,6 +263,17 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         """The dataset's versions, oldest first."""
         return [Version._parse(item) for item in (await self._call("GET", "versions"))["items"]]
 
+    async def erase(self, path: str, *, dry_run: bool = False, timeout: float = 600) -> list[int]:
+        """Erases a path, which the source must no longer have, from all versions and copies. Runs the CLI.
+
+        Returns the numbers of the versions that had it.
+        """
+        self._require_whole("erase")
+        flags: dict[str, Any] = {"erase": True, "dry_run": dry_run, "timeout": timeout, "output": "json"}
+        erased = await self._hub.command("dataset versions", f"{self.name}:{path}", namespace=self.namespace, **flags)
+        await self._changed()
+        return [version["number"] for version in erased["versions"]]
+
     async def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
         """Tags a version, so that its files are kept. By default, the sources are scanned and tagged as they are now.
 
@@ -309,15 +320,20 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         """Revokes what `share` granted. The mounts of these users and groups end."""
         return await change_shares(self, [], subjects(users, groups))
 
-    async def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+    async def delete(
+        self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False, allow_loss: bool = False
+    ) -> None:
         """Deletes the dataset, if it still exists. Its sources stay, and so do its copies unless `remove_copies`."""
         self._require_whole("delete")
-        await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
+        await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies, allow_loss=allow_loss)
 
-    async def remove_copy(self, storage: str | Named, *, timeout: float = 600) -> Self:
-        """Removes the dataset's copy from a storage, once the source or another copy has the files. Runs the CLI."""
+    async def remove_copy(self, storage: str | Named, *, timeout: float = 600, allow_loss: bool = False) -> Self:
+        """Removes the dataset's copy from a storage, once the source or another copy has the files. Runs the CLI.
+
+        The last copy of an earlier version is removed only with `allow_loss`.
+        """
         self._require_whole("remove_copy")
-        await self._command("dataset remove-copy", timeout=timeout, **{"from": name_of(storage)})
+        await self._command("dataset remove-copy", timeout=timeout, allow_loss=allow_loss, **{"from": name_of(storage)})
         return await self._changed()
 
     async def place(

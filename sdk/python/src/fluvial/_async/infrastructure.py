@@ -264,10 +264,12 @@ class AsyncMount(AsyncResource):
     async def __aexit__(self, *_: object) -> None:
         await self.delete()
 
-    async def delete(self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False) -> None:
+    async def delete(
+        self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False, allow_loss: bool = False
+    ) -> None:
         """Unmounts the dataset, and waits until the writes can be read as a version. Open files stay usable."""
         deadline = time.monotonic() + timeout
-        await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
+        await super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies, allow_loss=allow_loss)
         while wait and self._is_mounted_here():
             if time.monotonic() > deadline:
                 raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")

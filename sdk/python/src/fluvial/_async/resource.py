@@ -108,14 +108,19 @@ class AsyncResource:
         """Says what `delete` would do, such as what would stop without an AccessGrant. Runs the CLI."""
         return str(await self._command(f"delete {self._kind.plural}", dry_run=True))
 
-    async def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+    async def delete(
+        self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False, allow_loss: bool = False
+    ) -> None:
         """Deletes the object, if it still exists. A dataset's sources stay.
 
         The copies of a dataset, storage, cluster or namespace stay too, unless `remove_copies`, which runs the CLI.
+        The last copy of a restore point is removed only with `allow_loss`.
         """
         with suppress(NotFound):
             if remove_copies:
-                await self._command(f"delete {self._kind.plural}", remove_copies=True, timeout=timeout)
+                await self._command(
+                    f"delete {self._kind.plural}", remove_copies=True, allow_loss=allow_loss, timeout=timeout
+                )
             else:
                 await self.refresh()
                 await self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})

@@ -264,6 +264,17 @@ class Dataset(Resource, Steps):
         """The dataset's versions, oldest first."""
         return [Version._parse(item) for item in (self._call("GET", "versions"))["items"]]
 
+    def erase(self, path: str, *, dry_run: bool = False, timeout: float = 600) -> list[int]:
+        """Erases a path, which the source must no longer have, from all versions and copies. Runs the CLI.
+
+        Returns the numbers of the versions that had it.
+        """
+        self._require_whole("erase")
+        flags: dict[str, Any] = {"erase": True, "dry_run": dry_run, "timeout": timeout, "output": "json"}
+        erased = self._hub.command("dataset versions", f"{self.name}:{path}", namespace=self.namespace, **flags)
+        self._changed()
+        return [version["number"] for version in erased["versions"]]
+
     def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
         """Tags a version, so that its files are kept. By default, the sources are scanned and tagged as they are now.
 
@@ -310,15 +321,20 @@ class Dataset(Resource, Steps):
         """Revokes what `share` granted. The mounts of these users and groups end."""
         return change_shares(self, [], subjects(users, groups))
 
-    def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+    def delete(
+        self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False, allow_loss: bool = False
+    ) -> None:
         """Deletes the dataset, if it still exists. Its sources stay, and so do its copies unless `remove_copies`."""
         self._require_whole("delete")
-        super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
+        super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies, allow_loss=allow_loss)
 
-    def remove_copy(self, storage: str | Named, *, timeout: float = 600) -> Self:
-        """Removes the dataset's copy from a storage, once the source or another copy has the files. Runs the CLI."""
+    def remove_copy(self, storage: str | Named, *, timeout: float = 600, allow_loss: bool = False) -> Self:
+        """Removes the dataset's copy from a storage, once the source or another copy has the files. Runs the CLI.
+
+        The last copy of an earlier version is removed only with `allow_loss`.
+        """
         self._require_whole("remove_copy")
-        self._command("dataset remove-copy", timeout=timeout, **{"from": name_of(storage)})
+        self._command("dataset remove-copy", timeout=timeout, allow_loss=allow_loss, **{"from": name_of(storage)})
         return self._changed()
 
     def place(self, *clusters: str | Named, paths: str | Iterable[str] = (), pinned: bool = False) -> Placement:

@@ -265,10 +265,12 @@ class Mount(Resource):
     def __exit__(self, *_: object) -> None:
         self.delete()
 
-    def delete(self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False) -> None:
+    def delete(
+        self, *, wait: bool = True, timeout: float = 60, remove_copies: bool = False, allow_loss: bool = False
+    ) -> None:
         """Unmounts the dataset, and waits until the writes can be read as a version. Open files stay usable."""
         deadline = time.monotonic() + timeout
-        super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies)
+        super().delete(wait=wait, timeout=timeout, remove_copies=remove_copies, allow_loss=allow_loss)
         while wait and self._is_mounted_here():
             if time.monotonic() > deadline:
                 raise Timeout(f"{self.path} is still mounted after {timeout:g} s: its agent may be down")

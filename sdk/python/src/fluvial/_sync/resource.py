@@ -109,14 +109,17 @@ class Resource:
         """Says what `delete` would do, such as what would stop without an AccessGrant. Runs the CLI."""
         return str(self._command(f"delete {self._kind.plural}", dry_run=True))
 
-    def delete(self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False) -> None:
+    def delete(
+        self, *, wait: bool = True, timeout: float = 600, remove_copies: bool = False, allow_loss: bool = False
+    ) -> None:
         """Deletes the object, if it still exists. A dataset's sources stay.
 
         The copies of a dataset, storage, cluster or namespace stay too, unless `remove_copies`, which runs the CLI.
+        The last copy of a restore point is removed only with `allow_loss`.
         """
         with suppress(NotFound):
             if remove_copies:
-                self._command(f"delete {self._kind.plural}", remove_copies=True, timeout=timeout)
+                self._command(f"delete {self._kind.plural}", remove_copies=True, allow_loss=allow_loss, timeout=timeout)
             else:
                 self.refresh()
                 self._hub.request("DELETE", self._path, {"preconditions": {"uid": self.uid}})
