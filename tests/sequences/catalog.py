@@ -70,8 +70,8 @@ def is_test_file(path: str) -> bool:
     return re.fullmatch(r"(.*/)?f\d+", path) is not None
 
 
-def read_version(fleet: Fleet, dataset: str, tag: str | None = None) -> Files:
-    """The test's files in a tagged version, or in the current one."""
+def read_version(fleet: Fleet, dataset: str, tag: str | int | None = None) -> Files:
+    """The test's files in a tagged or numbered version, or in the current one."""
     version = f" and version = '{tag}'" if tag else ""
     rows = fleet.query(f"select path, size from files where dataset = '{dataset}'{version}")
     return {row["path"]: contents(row["size"]) for row in rows if is_test_file(row["path"])}

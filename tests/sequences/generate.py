@@ -8,18 +8,28 @@ import ast
 from collections.abc import Callable, Mapping
 
 from .plan import Plan
-from .steps import KINDS, Step
+from .steps import KINDS, Step, mishaps
 from .steps.copying import Cutover, Follow, Migrate, Sync, Undo, Verify
 from .steps.creating import AddAgent, CreateDataset, CreateRepository, CreateStorage
 from .steps.deleting import DeleteDataset, DeleteStorage
 from .steps.files import Change, FillOtherMachine, LinkSourceToCopy, LoseCopy, LoseSource
 from .steps.machines import Kill, RestoreHub, SaveHub, StartAgent, StartOtherFleet, StopAgent
-from .steps.protecting import AdoptInNewFleet, Drain, FailOver, Protect
+from .steps.mishaps import (
+    AdoptAfterKeep,
+    GoBackPastRot,
+    MakeAgain,
+    ReadAtTimes,
+    RemoveCopy,
+    Return,
+    Revert,
+    RotInBucket,
+)
+from .steps.protecting import AdoptInNewFleet, Drain, FailOver, Protect, Unprotect
 from .steps.surviving import Damage, GoBack, KeepProtected, LoseSourceInPass, Outage, Rot
 from .steps.versions import Backup, KeepMoreBackups, Read, Rescan, Tag, Untag
 
 Move = type[Step] | Callable[[Plan], None]
-dataset, storage, collide = Plan.other_dataset, Plan.other_storage, Plan.collide
+dataset, storage, collide, buckets = Plan.other_dataset, Plan.other_storage, Plan.collide, Plan.prefer_buckets
 
 STORIES: list[list[Move]] = [
     # Places that overlap
@@ -68,15 +78,27 @@ STORIES: list[list[Move]] = [
     [Sync, KeepProtected, Tag, Change, KeepProtected, LoseSourceInPass, Read, GoBack],
     [Sync, KeepProtected, Rot, Damage, storage, CreateStorage, storage, Drain, GoBack],
     [Follow, storage, CreateStorage, KeepProtected, Damage, Cutover, Undo, Outage],
+    # Second mishaps
+    [KeepProtected, Change, KeepProtected, Damage, AdoptAfterKeep, ReadAtTimes, FailOver],
+    [Sync, KeepProtected, Change, KeepProtected, Revert, Tag, AdoptInNewFleet, Read, FailOver],
+    [Sync, KeepProtected, Return, Change, KeepProtected, AdoptInNewFleet, ReadAtTimes],
+    [Sync, KeepProtected, Return, Damage, Unprotect, RemoveCopy, LoseSource, GoBack, ReadAtTimes],
+    [Sync, storage, CreateStorage, KeepProtected, Change, KeepProtected, Damage, GoBackPastRot, KeepProtected],
+    [buckets, Sync, MakeAgain, Tag, Change, MakeAgain, KeepProtected, AdoptInNewFleet, Read],
+    [buckets, Sync, Tag, Change, RotInBucket, Read, RemoveCopy],
 ]
 LENGTH = 20
 NOISE = 0.2
+NEW_STORY_WEIGHT = 5
 
 
 def generate(seed: int) -> list[Step]:
     plan, sequence = Plan(seed), list[Step]()
     kinds = [KINDS[name] for name in sorted(KINDS) if KINDS[name].first_seed <= seed]
     stories = [story for story in STORIES if all(it in kinds for it in story if isinstance(it, type))]
+    # The newest steps have been tried least, so their stories are told more often.
+    newest = [story for story in stories if any(getattr(it, "first_seed", 0) == mishaps.FIRST_SEED for it in story)]
+    stories += NEW_STORY_WEIGHT * newest
 
     def add(kind: type[Step]) -> None:
         """Adds a step, after those that create what it needs."""

@@ -1,6 +1,7 @@
 """What the user has made and been promised. Plain data, so that it can be saved with a snapshot of the hub."""
 
 from dataclasses import dataclass, field
+from datetime import datetime
 
 from .stores import Files, Location
 
@@ -92,3 +93,13 @@ class RestorePoint:
     number: int
     files: Files
     places: set[str]
+
+
+@dataclass(frozen=True)
+class Moment:
+    """A time at which the hub knew what a dataset's source had."""
+
+    dataset: Dataset
+    time: datetime
+    number: int
+    files: Files

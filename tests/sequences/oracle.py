@@ -5,15 +5,20 @@
 3. Complete and "up to date" mean equal to the source, and what the catalog calls kept can be read.
 4. A version that a rule called protected stays whole while one of its copies is left alone, and no copy goes back in
    time unasked.
+5. A kept version that a fleet can read, a new fleet can read from its Storages alone.
+6. `NAME@TIME` gives what was current then, or an earlier version and says so.
 """
 
 import itertools
+import json
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
 
 from .catalog import Copy, is_test_file, read_version
-from .model import Holder, Promise, RestorePoint
+from .model import Holder, Moment, Promise, RestorePoint
 from .stores import KEPT, Files, below, inside, is_internal, overlap
 from .world import ViolationError, World
 
@@ -246,3 +251,86 @@ def check_no_going_back(world: World, before: Owners, old: Files) -> None:
         for path, body in below(world.files, holder.place).items():
             if len(body) < len(old.get(f"{holder.place}/{path}", b"")) and body != dataset.current.get(path):
                 raise ViolationError("a copy went back in time", f"{path} in {holder.place} is older than it was")
+
+
+# Rule 5
+
+
+@dataclass(frozen=True)
+class Readable:
+    """A tag or restore point that the fleet has read, and the Storages that have all of it."""
+
+    dataset: str
+    number: int
+    root: str
+    files: Files
+    storages: frozenset[str]
+
+
+def versions(world: World, name: str) -> list[dict[str, Any]]:
+    return list(json.loads(world.fleet.must("dataset", "versions", name, "-o", "json")))
+
+
+def download(world: World, version: str) -> Files | None:
+    folder = world.stores.directory / f"download-{world.serial()}"
+    if not world.fleet.run("dataset", "cp", version, str(folder)).ok:
+        return None
+    return {str(file.relative_to(folder)): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def readable_versions(world: World, name: str) -> list[Readable]:
+    """Leaves out the copies that the test has changed or shared, and those that cannot be described."""
+    homes = world.fleet.get("dataset", name).get("status", {}).get("homes", [])
+    described = {it["uri"] for it in homes if it.get("claim", {}).get("description", {}).get("written")}
+    holders = [
+        holder
+        for copy, holder in world.copies(name)
+        if copy.kind != "kept" and copy.state == "Ready" and copy.uri in described and _can_keep(world, holder)
+        if holder.place not in world.touched and not world.is_shared(holder.place)
+    ]
+    found = []
+    for version in versions(world, name):
+        keepers = [it for it in holders if it.storage in version["keptIn"]]
+        is_kept = keepers and (version.get("tags") or "restorePoint" in version)
+        if is_kept and (files := download(world, f"{name}@{version['number']}")):
+            wanted = set(files.values())
+            held = {it: {body for path, body in world.files.items() if _is_held(path, it)} for it in keepers}
+            storages = frozenset(it.storage for it in keepers if wanted <= held[it])
+            found.append(Readable(name, version["number"], version["root"], files, storages))
+    return [it for it in found if it.storages]
+
+
+def check_adopted(world: World, readable: list[Readable]) -> None:
+    for version in readable:
+        if version.dataset in world.model.datasets and version.storages & world.model.storages.keys():
+            found = download(world, f"{version.dataset}@{version.root}")
+            if why := "it cannot be read" if found is None else difference(version.files, found):
+                detail = f"{version.dataset}@{version.number}: {why}"
+                raise ViolationError("a new fleet cannot read what the old one could", detail)
+
+
+# Rule 6
+
+
+def note_moment(world: World, name: str) -> None:
+    """Call this when a scan has just found the source as it is."""
+    number = world.fleet.get("dataset", name)["status"]["version"]
+    files = read_version(world.fleet, name)
+    world.moments.append(Moment(world.model.datasets[name], datetime.now(UTC), number, files))
+
+
+def check_times(world: World, name: str) -> None:
+    kept = {it["number"] for it in versions(world, name) if it["keptIn"]}
+    for moment in (it for it in world.moments if it.dataset is world.model.datasets[name]):
+        reference = f"{name}@{moment.time.isoformat()}"
+        result = world.fleet.run("dataset", "versions", reference, "-o", "json")
+        if not result.ok:
+            raise ViolationError("a time selects no version", f"{reference}: {result.message}")
+        (chosen,) = json.loads(result.output)
+        detail = f"{reference} selects version {chosen['number']}, but version {moment.number} was current"
+        # This is the one rule that depends on what a message says.
+        if "nearest earlier" in result.message:
+            if moment.number in kept or datetime.fromisoformat(chosen["time"]) > moment.time:
+                raise ViolationError("a time selects another version than the nearest", detail)
+        elif not chosen.get("lacksManifest") and read_version(world.fleet, name, chosen["number"]) != moment.files:
+            raise ViolationError("a time selects another version in silence", detail)

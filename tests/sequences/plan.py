@@ -37,6 +37,9 @@ class Plan:
     def other_storage(self) -> None:
         self.storage = STORAGES[self.storage == STORAGES[0]]
 
+    def prefer_buckets(self) -> None:
+        self.store = "s3"
+
     def storages(self) -> list[str]:
         return [name for name in STORAGES if name in self.existing]
 

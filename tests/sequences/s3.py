@@ -22,13 +22,13 @@ class Minio:
         if not program:
             raise SetupError("minio is not on PATH: run `just sequences`, which installs it")
         directory.mkdir()
-        self.port = free_port()
+        self.data, self.port = directory / "data", free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.secret_key = secret_key
         settings = {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "MINIO_CI_CD": "1"}
         settings["MINIO_KMS_SECRET_KEY"] = f"sequences:{base64.b64encode(bytes(32)).decode()}"
         env = environment(directory, MINIO_ROOT_USER=ACCESS_KEY, MINIO_ROOT_PASSWORD=secret_key, **settings)
-        command = [program, "server", "--quiet", "--address", f"127.0.0.1:{self.port}", str(directory / "data")]
+        command = [program, "server", "--quiet", "--address", f"127.0.0.1:{self.port}", str(self.data)]
         self.server = Server(command, env, directory / "log")
 
     def start(self) -> None:
@@ -49,10 +49,14 @@ class Minio:
             raise SetupError(f"MinIO answered {method} {path} with {status}: {answer!r}")
         return None if status == 404 else answer
 
-    def send(self, method: str, path: str, query: str = "", body: bytes = b"") -> tuple[int, bytes, Headers]:
+    def send(
+        self, method: str, path: str, query: str = "", body: bytes = b"", mtime: int | None = None
+    ) -> tuple[int, bytes, Headers]:
         now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), quote(path)
         scope, digest = f"{now[:8]}/us-east-1/s3/aws4_request", hashlib.sha256(body).hexdigest()
         headers = {"host": f"127.0.0.1:{self.port}", "x-amz-content-sha256": digest, "x-amz-date": now}
+        if mtime is not None:
+            headers["x-amz-meta-mtime"] = str(mtime)
         names = ";".join(headers)
         canonical = "\n".join([method, path, query, *(f"{k}:{v}" for k, v in headers.items()), "", names, digest])
         text = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])

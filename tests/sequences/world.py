@@ -8,7 +8,7 @@ from pathlib import Path
 
 from .catalog import Catalog, Copy, read_catalog
 from .fleet import PATIENCE, Fleet, Result
-from .model import Dataset, Holder, Model, Orphan, Promise, RestorePoint
+from .model import Dataset, Holder, Model, Moment, Orphan, Promise, RestorePoint
 from .processes import within
 from .stores import KEPT, Files, Location, Stores, below, contents, inside, overlap
 
@@ -60,6 +60,7 @@ class World:
         self.gone: set[tuple[str, bytes]] = set()
         self.gone_unnoticed: set[tuple[str, bytes]] = set()
         self.restore_points: list[RestorePoint] = []
+        self.moments: list[Moment] = []
         # The places of the copies whose files, or whose kept files, the test has changed.
         self.touched: set[str] = set()
         # While nothing is lost, stale or overlapping, ordinary commands must succeed.

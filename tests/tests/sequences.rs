@@ -1,6 +1,7 @@
 //! Seeded sequences of commands that look for lost data (`tests/sequences`), against the program that was just built.
 
 use fluvial_tests::bed::{repo_root, script};
+use fluvial_tests::promise::promised;
 
 /// Regression seeds: each fails in a different way with the program of commit 8ffc5f30.
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
@@ -16,6 +17,19 @@ fn no_sequence_of_commands_loses_data() {
         .arg(RECOVERY_SEED)
         .args(SURVIVAL_SEEDS)
         .args(SEEDS)
+        .env("PYTHONPATH", repo_root().join("tests"))
+        .status()
+        .unwrap();
+    assert!(status.success(), "sequences: {status}");
+}
+
+#[test]
+fn restore_points_hold_after_a_second_mishap() {
+    promised("ownership/restore-points");
+    let cases = std::fs::read_dir(repo_root().join("tests/sequences/cases")).unwrap();
+    let status = script("python3", &["minio"])
+        .args(["-B", "-m", "sequences", "--jobs=3", "--shrink=0"])
+        .args(cases.map(|case| format!("--replay={}", case.unwrap().path().display())))
         .env("PYTHONPATH", repo_root().join("tests"))
         .status()
         .unwrap();

@@ -1,6 +1,6 @@
 """The steps of a sequence. To add one, write a subclass of `Step` that has a `run`; the generator finds it."""
 
-from . import copying, creating, deleting, files, machines, protecting, surviving, versions
+from . import copying, creating, deleting, files, machines, mishaps, protecting, surviving, versions
 from .base import KINDS, NotApplicableError, Step
 
 __all__ = [
@@ -12,6 +12,7 @@ __all__ = [
     "deleting",
     "files",
     "machines",
+    "mishaps",
     "protecting",
     "surviving",
     "versions",

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ..fleet import Result
+from ..fleet import Result, has_option
 from ..plan import Plan
 from ..world import Consent, World
 from .base import OnDataset, Step, orphan, require
@@ -53,8 +53,10 @@ class DeleteStorage(Step):
         harmless = not world.model.followers and not any(it.tags or it.was_cut_over for it in datasets)
         if self.remove_copies:
             world.consent = Consent(storage=self.storage)
-        flag = _copies_flag(self.remove_copies)
-        result = world.command("delete", "storage", self.storage, flag, "--wait", harmless=harmless)
+        flags = [_copies_flag(self.remove_copies)]
+        if self.remove_copies and has_option(world.fleet.program, "delete", "--allow-loss"):
+            flags.append("--allow-loss")
+        result = world.command("delete", "storage", self.storage, *flags, "--wait", harmless=harmless)
         if users and not self.remove_copies:
             # What stays is in the way of later copies.
             world.is_calm = False

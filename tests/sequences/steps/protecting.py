@@ -100,6 +100,7 @@ class Protect(OnDataset):
         intact = {place for place in whole if self._version.items() <= below(world.files, place).items()}
         if self._version == self.subject(world).current:
             world.restore_points.append(RestorePoint(self.subject(world), self._number, self._version, intact))
+            oracle.note_moment(world, self.dataset)
         keepers = Counter(tag for tag, _ in {(it.version, it.holder.place) for it in _promised(world, self.dataset)})
         for tag in self._kept:
             if world.is_calm and keepers[tag] < self.copies:
@@ -237,6 +238,11 @@ class AdoptInNewFleet(Step):
         # Followers may be cut short, and a mirror that is the whole Storage has no description.
         world.is_calm &= not old.followers and not old.rules and all(it.place != it.root for _, it in self._copies)
         _wait_for_descriptions(world)
+        world.files = world.stores.read()
+        self._readable = [it for name in old.datasets for it in oracle.readable_versions(world, name)]
+        # Storages know the times of a version only from when they got it.
+        known = {(id(old.datasets[it.dataset]), it.number) for it in self._readable}
+        world.moments = [it for it in world.moments if (id(it.dataset), it.number) in known]
         world.fleet.stop()
         world.orphans, world.forgotten, world.snapshot = [], [], None
         world.model = Model(storages=dict(old.storages))
@@ -278,6 +284,7 @@ class AdoptInNewFleet(Step):
         world.is_calm &= not (cutover and not dataset.origin.is_folder)
 
     def check(self, world: World) -> None:
+        oracle.check_adopted(world, self._readable)
         for promise in _promised(world):
             name, tag = promise.holder.dataset, promise.version
             if read_version(world.fleet, name, tag) != world.model.datasets[name].tags[tag]:
@@ -303,4 +310,4 @@ def _wait_for_descriptions(world: World) -> None:
             quiet_since = time.monotonic()
         return time.monotonic() > quiet_since + 1
 
-    within(2 * SHORT_WAIT if world.is_calm else 3, are_written)
+    within(2 * SHORT_WAIT if world.is_calm else 5, are_written)

@@ -3,13 +3,15 @@
 import os
 import shutil
 from dataclasses import dataclass
+from pathlib import Path
 
 from .. import oracle
 from ..catalog import is_test_file, read_catalog
 from ..fleet import Result
+from ..model import Holder, RestorePoint
 from ..plan import Plan
 from ..processes import within
-from ..stores import KEPT, below, inside, overlap
+from ..stores import KEPT, Files, below, inside, overlap
 from ..world import SHORT_WAIT, Consent, ViolationError, World
 from .base import DONE, NotApplicableError, OnCopy, OnDataset, Step, require
 from .protecting import Protect, source_holder
@@ -19,11 +21,29 @@ FIRST_SEED = 2_000_000
 NEW_FILES = 60
 
 
-def _let_rule_follow(world: World, dataset: str) -> None:
+def let_rule_follow(world: World, dataset: str) -> None:
     """Has the source listed, and gives the rule the time to copy it or to refuse."""
     sql = f"select reason from copy_rules where name = '{dataset}' and reason != 'Copying'"
     if world.fleet.run("dataset", "rescan", dataset, f"--timeout={SHORT_WAIT}s").ok and dataset in world.model.rules:
         within(SHORT_WAIT, lambda: dataset not in read_catalog(world.fleet).tended and world.fleet.query(sql))
+
+
+def volume_of(world: World, holder: Holder) -> Path:
+    """The folder of a copy's Storage, if nothing else is in it, so that a step may unmount it."""
+    folder, model = world.stores.folder(holder.root), world.model
+    others = [world.source(it) for it in model.datasets.values()]
+    others += [world.place(it) for name, it in model.storages.items() if name != holder.storage]
+    others += [world.place(model.repository.location)] if model.repository else []
+    if not folder or any(overlap(holder.root, place) for place in others):
+        raise NotApplicableError
+    require({it.dataset for it, _ in world.copies()} == {holder.dataset})
+    require(any(inside(path, f"{holder.root}/{KEPT}/claims") for path in world.files))
+    return folder
+
+
+def wait_for_storage(world: World, storage: str, is_away: bool) -> None:
+    sql = f"select name from storages where name = '{storage}' and state = 'Unreachable'"
+    within(2 * SHORT_WAIT, lambda: bool(world.fleet.query(sql)) == is_away)
 
 
 def _encrypt(world: World, source: str, names: list[str]) -> None:
@@ -68,7 +88,7 @@ class Damage(OnDataset):
         slowly = names[:5] if self.gradual else []
         for batch in [*([name] for name in slowly), names[len(slowly) :]]:
             _encrypt(world, world.source(dataset), batch)
-            _let_rule_follow(world, self.dataset)
+            let_rule_follow(world, self.dataset)
         world.consent = Consent(self.dataset, current=True)
         return DONE
 
@@ -131,22 +151,16 @@ class Outage(OnCopy):
         return cls(plan.dataset, plan.storage, plan.chance(0.5), plan.chance(0.4))
 
     def run(self, world: World) -> Result:
-        dataset, holder, model = self.subject(world), self.holder(world), world.model
-        folder, source = world.stores.folder(holder.root), world.source(dataset)
-        others = [world.source(it) for it in model.datasets.values()]
-        others += [world.place(it) for name, it in model.storages.items() if name != self.storage]
-        others += [world.place(model.repository.location)] if model.repository else []
-        if not folder or any(overlap(holder.root, place) for place in others):
-            raise NotApplicableError
+        dataset, holder = self.subject(world), self.holder(world)
+        folder, source = volume_of(world, holder), world.source(dataset)
         names = sorted(name for name in world.listing(dataset) if is_test_file(name))
-        require(names and not dataset.cutover and {it.dataset for it, _ in world.copies()} == {self.dataset})
-        require(any(inside(path, f"{holder.root}/{KEPT}/claims") for path in world.files))
+        require(names and not dataset.cutover)
         world.is_calm = False
         volume = world.stores.directory / f"volume-{world.serial()}"
         if self.old:
             shutil.copytree(folder, volume, symlinks=True)
         world.write(f"{source}/{names[0]}")
-        _let_rule_follow(world, self.dataset)
+        let_rule_follow(world, self.dataset)
         world.wait_for_followers()
         world.read_catalog_when_idle()
         world.files = world.stores.read()
@@ -156,9 +170,9 @@ class Outage(OnCopy):
         else:
             folder.rename(volume)
         folder.mkdir()
-        self._wait(world, is_away=True)
+        wait_for_storage(world, self.storage, is_away=True)
         _encrypt(world, source, names if self.damaged else names[:1])
-        _let_rule_follow(world, self.dataset)
+        let_rule_follow(world, self.dataset)
         world.wait_for_followers()
         if written := below(world.stores.read(), holder.place):
             raise ViolationError("a copy was written below a mount point", f"{min(written)} in {holder.place}")
@@ -166,14 +180,10 @@ class Outage(OnCopy):
         volume.rename(folder)
         if self.old:
             world.files |= {path: body for path, body in world.stores.read().items() if inside(path, holder.root)}
-        self._wait(world, is_away=False)
-        _let_rule_follow(world, self.dataset)
+        wait_for_storage(world, self.storage, is_away=False)
+        let_rule_follow(world, self.dataset)
         world.consent = Consent(self.dataset, current=True)
         return DONE
-
-    def _wait(self, world: World, is_away: bool) -> None:
-        sql = f"select name from storages where name = '{self.storage}' and state = 'Unreachable'"
-        within(2 * SHORT_WAIT, lambda: bool(world.fleet.query(sql)) == is_away)
 
 
 @dataclass
@@ -185,21 +195,30 @@ class GoBack(OnDataset):
     wakes_followers = True
 
     def run(self, world: World) -> Result:
+        point, intact = self.last_point(world)
+        return self.go_back(world, point, intact[0], point.files)
+
+    def last_point(self, world: World) -> tuple[RestorePoint, list[Holder]]:
+        """The point, and those of its copies that the test has left alone."""
         dataset = self.subject(world)
         points = [point for point in oracle.restore_points(world) if point.dataset is dataset]
         require(points and not dataset.was_cut_over)
-        point = points[-1]
-        intact = [holder for _, holder in world.copies(self.dataset) if holder.place in point.places - world.touched]
+        places = points[-1].places - world.touched
+        intact = list(dict.fromkeys(holder for _, holder in world.copies(self.dataset) if holder.place in places))
         require(intact)
+        return points[-1], intact
+
+    def go_back(self, world: World, point: RestorePoint, to: Holder, wanted: Files, *options: str) -> Result:
+        dataset = self.subject(world)
         world.consent = Consent(self.dataset, current=True)
         version = f"{self.dataset}@{point.number}"
-        result = world.operation("cutover", version, f"--to={intact[0].storage}", "--source-lost")
+        result = world.operation("cutover", version, f"--to={to.storage}", "--source-lost", *options)
         world.is_calm, dataset.was_cut_over = False, True
         if cutover := world.fleet.get("dataset", self.dataset)["status"].get("cutover"):
             dataset.cutover = holder = source_holder(world, self.dataset, cutover)
             files = world.stores.read()
-            oracle.check_complete("going back", point.files, files, [holder.place])
-            dataset.current = point.files
-            dataset.foreign = set(below(files, holder.place).keys() - point.files.keys())
+            oracle.check_complete("going back", wanted, files, [holder.place])
+            dataset.current = wanted
+            dataset.foreign = set(below(files, holder.place).keys() - wanted.keys())
             world.orphans = [it for it in world.orphans if it.holder.place != holder.place]
         return result
