@@ -20,13 +20,13 @@ const POINTS: &str = "select version from versions where restore_point order by 
 
 /// Has the source listed, and waits until the rule `d` has copied it.
 #[track_caller]
-fn follow(api: &Api) {
+pub(super) fn follow(api: &Api) {
     run(api, "dataset rescan d --wait", 0, "");
     until_rows(api, "select at_risk || ' ' || (copies >= wanted_copies) from datasets where name = 'd'", &["0 1"]);
 }
 
 #[track_caller]
-fn until_risk(api: &Api, expected: &str) -> String {
+pub(super) fn until_risk(api: &Api, expected: &str) -> String {
     wait_for(2 * DEADLINE, expected, || {
         let risk = api.query("select risk from datasets").unwrap()[0]["risk"].as_str().unwrap_or_default().to_owned();
         if risk.contains(expected) { Ok(risk) } else { Err(risk) }
@@ -37,12 +37,12 @@ fn set_storage(api: &Api, name: &str, spec: &Value) {
     api.kubectl(&["patch", "storage", name, "--type=merge", "-p", &json!({ "spec": spec }).to_string()]).unwrap();
 }
 
-fn copy_tree(from: &Path, to: &Path) {
+pub(super) fn copy_tree(from: &Path, to: &Path) {
     stdout_of(Command::new("cp").arg("-a").args([from, to]).output().unwrap()).unwrap();
 }
 
 /// Gives a file other bytes in its middle, and leaves its size and time.
-fn rot(path: &Path) {
+pub(super) fn rot(path: &Path) {
     let (mut bytes, time) = (fs::read(path).unwrap(), fs::metadata(path).unwrap().modified().unwrap());
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
