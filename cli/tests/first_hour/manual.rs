@@ -238,6 +238,11 @@ fn the_guide_survives_a_lost_cloud() {
 }
 
 #[test]
+fn the_guide_gets_a_file_back_and_erases_another() {
+    run(commands("docs/guides/going-back.md") + "trap - EXIT\n", &[]);
+}
+
+#[test]
 fn the_guide_goes_back_from_a_damaged_source() {
     run(commands("docs/guides/damaged-source.md") + "trap - EXIT\n", &[]);
 }
