@@ -122,9 +122,7 @@ pub(super) fn loses_attributes(state: &State<'_>, copy: &[Endpoint], target: &St
 /// Puts the sources of a chosen version last that would lose the objects' attributes, together with sources that are
 /// known to be unreadable.
 pub(super) fn prefer_attributes(state: &State<'_>, sources: &mut [Source], target: &Storage) {
-    let is_copy = |it: &Endpoint| state.known.homes.iter().any(|home| it.place(&home.cluster) == home.place());
-    let is_unreadable =
-        |source: &Source| state.known.source_problem().is_some() && !source.endpoints.iter().any(is_copy);
+    let is_unreadable = |source: &Source| state.known.source_problem().is_some() && !state.is_copy(source);
     sources.sort_by_key(|source| is_unreadable(source) || loses_attributes(state, &source.endpoints, target));
 }
 

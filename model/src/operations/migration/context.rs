@@ -219,6 +219,12 @@ impl<'a> State<'a> {
             .find(|home| home.uri == uri && home.is_in(storage) && home.state != HomeState::Removing)
     }
 
+    /// Whether a source is one of the dataset's copies, and not its own sources.
+    pub(super) fn is_copy(&self, source: &route::Source) -> bool {
+        let is_in = |home: &Home| source.endpoints.iter().all(|it| it.place(&home.cluster) == home.place());
+        self.known.homes.iter().any(is_in)
+    }
+
     /// A new catalog entry, without a version yet, for the copy at the target of a pass.
     pub(super) fn new_home(&self, storage: &Storage, work: &MigrateWork) -> Home {
         let operation = self.inputs.operation;

@@ -40,7 +40,7 @@ pub(super) fn begin(
         Ok(None) => return state.fail(Reason::NoCopy, &format!("no copy has {}", kept::label(version))),
         Err((reason, message)) => return state.fail(reason, &message),
     };
-    chosen.sources.retain(|source| source.endpoints.iter().all(|endpoint| endpoint.is_home));
+    chosen.sources.retain(|source| state.is_copy(source));
     cheapest::prefer_attributes(state, &mut chosen.sources, target);
     let sources = mirror::others_first(&chosen.sources, &uri);
     state.chosen = Some(chosen);
