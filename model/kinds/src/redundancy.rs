@@ -54,19 +54,22 @@ impl DatasetStatus {
         self.source_outage.as_ref().map(|it| it.message.as_str()).or_else(|| Some(&failed()?.message))
     }
 
+    /// The path of a lost file of a version, if every copy that has the version is known to have lost one.
+    #[must_use]
+    pub fn lost_file_of(&self, version: &Version) -> Option<&String> {
+        let holders = self.homes.iter().filter(|home| home.has_files_of(version));
+        let paths = holders.map(|home| version.roots().find_map(|root| home.keeping.damaged.get(root)));
+        paths.collect::<Option<Vec<_>>>()?.pop()
+    }
+
     /// Names the restore points of which every copy is known to have lost a file, if there are any.
     #[must_use]
     pub fn broken_restore_points(&self) -> Option<String> {
-        let lost_file = |version: &Version| {
-            let holders = self.homes.iter().filter(|home| home.has_files_of(version));
-            let paths = holders.map(|home| version.roots().find_map(|root| home.keeping.damaged.get(root)));
-            paths.collect::<Option<Vec<_>>>()?.pop()
-        };
-        let broken: Vec<_> = self.restore_points().filter_map(|it| Some((it.number, lost_file(it)?))).collect();
+        let broken: Vec<_> = self.restore_points().filter_map(|it| Some((it.number, self.lost_file_of(it)?))).collect();
         let (path, numbers) = (broken.first()?.1, broken.iter().map(|(number, _)| number.to_string()));
         Some(format!(
-            "no copy has all files of the restore point of version {}, such as {path:?}: its other files can be read, and \
-             `fluvial dataset versions NAME:PATH --erase` gives a lost file up",
+            "no copy has all files of the restore point of version {}, such as {path:?}: its other files can be read until \
+             it expires",
             Vec::from_iter(numbers).join(", ")
         ))
     }
@@ -107,8 +110,8 @@ impl Dataset {
 
     /// The copies that could replace a lost source, each with its version, best first. Later versions come first. Among
     /// equal versions, healthy copies come first, then those with the objects' attributes, and then those that keep the
-    /// most versions. A copy whose pass was
-    /// interrupted is included, because it may still have all files or get them from another copy.
+    /// most versions. A copy whose pass was interrupted is included, because it may still have all files or get them from
+    /// another copy.
     #[must_use]
     pub fn successors(&self) -> Vec<(&Home, &Version)> {
         let Some(status) = &self.status else { return Vec::new() };

@@ -44,6 +44,7 @@ fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     promised("protection/broken");
     run(api, "verify d", 1, "has lost files of version 1");
     until_risk(api, "no copy has all files of the restore point of version 1");
+    run(api, "dataset versions d@1", 0, "incomplete");
 
     let refusal = run(api, "cutover d@1 --to one --source-lost", 1, "--allow-left-out");
     assert!(refusal.contains("1 failed: \"0\""), "{refusal}");
@@ -119,7 +120,15 @@ fn one_file_is_found_brought_back_and_erased() {
     promised("protection/erase");
     run(api, "dataset versions d:people --erase --dry-run", 0, " (v1)");
     assert_eq!(files_with(&folder.join("one"), "private, ").len(), 2);
+    copy_tree(&folder.join("one/.fluvial-versions"), &folder.join("snapshot"));
     run(api, "dataset versions d:people --erase", 0, &format!("version {second}, which is then the same as"));
+    for file in files_with(&folder.join("snapshot"), "private, ") {
+        let back = folder.join("one/.fluvial-versions").join(file.strip_prefix(folder.join("snapshot")).unwrap());
+        fs::create_dir_all(back.parent().unwrap()).unwrap();
+        fs::rename(file, back).unwrap();
+    }
+    assert_eq!(files_with(&folder.join("one"), "private, ").len(), 2);
+    run(api, "dataset versions d:people --erase", 0, "no version of dataset");
     for (storage, text) in [("one", "private, "), ("two", "private, "), ("one", "passport"), ("two", "passport")] {
         assert_eq!(files_with(&folder.join(storage), text), [""; 0].map(PathBuf::from), "{text}");
     }

@@ -22,8 +22,6 @@ pub const MAX_ENTRIES: usize = 100_000;
 /// Why a path is not erased.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    #[error("no version has it")]
-    Unknown,
     #[error("the current version has it: delete it at the source, and let the copies follow")]
     AtSource,
     #[error("the copy in {0} still has it among its own files: sync that copy or remove it")]
@@ -47,7 +45,8 @@ pub fn roots(status: &DatasetStatus) -> Vec<Root> {
     roots.into_iter().filter_map(|root| root.parse().ok()).collect()
 }
 
-/// Replaces manifests by those in `rewritten`, which has an entry for each of the [`roots`] that has the path.
+/// Replaces manifests by those in `rewritten`, which has an entry for each of the [`roots`] that has the path. All
+/// copies are cleaned even if it is empty, because a Storage may have come back from a snapshot since an earlier erasure.
 ///
 /// # Errors
 /// See [`Refusal`]; nothing is changed then.
@@ -67,10 +66,7 @@ pub fn erase(
         status.homes.iter_mut().for_each(|home| replace_root(home, path, &old.root, &root));
         let same = status.versions.iter_mut().find(|other| other.has_root(&root));
         let merged_into = same.as_ref().map(|same| same.number);
-        erasure.versions.insert(
-            0,
-            ErasedVersion { number: old.number, tags: old.tags.clone(), old_root: old.root.clone(), merged_into },
-        );
+        erasure.versions.insert(0, ErasedVersion { number: old.number, tags: old.tags.clone(), merged_into });
         if let Some(same) = same {
             merge(same, old, current);
             continue;
@@ -80,6 +76,7 @@ pub fn erase(
             Version { root, listing, files, directories, bytes, aliases: Vec::new(), known_digests: None, ..old };
         status.versions.insert(at, version);
     }
+    status.homes.iter_mut().for_each(|home| home.keeping.needs_cleanup = true);
     // A new series of entries replaces the old one, whose manifests have the name.
     status.homes.iter_mut().flat_map(|home| &mut home.claim.description).for_each(|it| it.written = None);
     Ok(erasure)
@@ -104,10 +101,10 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
             return Err(Refusal::NotOwner(hold.into_message()));
         }
     }
-    if status.versions.iter().any(|it| has_path(&it)) { Ok(()) } else { Err(Refusal::Unknown) }
+    Ok(())
 }
 
-/// Has a copy keep the manifest `new` in place of `old`. `old` stays in `written_for`, which makes a maintenance due.
+/// Has a copy keep the manifest `new` in place of `old`.
 fn replace_root(home: &mut Home, path: &RelativePath, old: &String, new: &str) {
     home.keeping.lacking.remove(old);
     // If the erased file is the one that is known to be lost, the next pass or verification finds any others.
@@ -119,7 +116,6 @@ fn replace_root(home: &mut Home, path: &RelativePath, old: &String, new: &str) {
     if home.kept.contains(old) {
         home.kept.retain(|root| root != old);
         kept::add(&mut home.kept, new);
-        kept::add(&mut home.keeping.written_for, old);
         kept::add(&mut home.keeping.written_for, new);
     }
 }

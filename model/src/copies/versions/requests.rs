@@ -49,6 +49,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         held: status.and_then(|status| status.rollback.as_ref()).is_some_and(|it| it.version == version.number),
         kept_until: version.restore_point.and_then(|point| point.expiry()),
         readable: status.is_some_and(is_readable),
+        incomplete: status.is_some_and(|status| status.lost_file_of(version).is_some()),
         ..VersionInfo::default()
     };
     let number = version.number;

@@ -28,7 +28,9 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     for at in 0..next.status.homes.len() {
         let mut home = next.status.homes[at].clone();
         let Some(storage) = inputs.storages.get(&home.storage) else { continue };
-        home.keeping.fills_storage = home.mirror && kept::area(&home, storage).is_none();
+        let has_area = kept::area(&home, storage).is_some();
+        home.keeping.fills_storage = home.mirror && !has_area;
+        home.keeping.needs_cleanup &= has_area;
         home.keeping.pass.take_if(|operation| !inputs.syncs.contains(operation));
         // Until a user's take-over is written to the claim, the agent would refuse maintenance because of the old
         // claim.
@@ -126,6 +128,9 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
     let cluster = inputs.clusters.get(&task.cluster).filter(|cluster| route::is_available(cluster));
     let cluster = cluster.ok_or_else(|| format!("cluster {} is not connected", task.cluster))?;
     features::cluster_too_old(cluster, &[features::KEPT_VERSIONS.to_owned()]).map_or(Ok(()), Err)?;
+    if home.outage.is_some() {
+        return Err(format!("it is {}", home.state_name().to_lowercase()));
+    }
     if let Some(work) = work(inputs, &next.status, home, storage, &task) {
         if task.candidates.is_empty() {
             kept::retain(home, &task.roots);
@@ -141,13 +146,18 @@ fn maintain(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home, storage: &Sto
 fn fingerprint(home: &Home, storage: &Storage, task: &Maintenance) -> String {
     let mut roots = task.roots.clone();
     roots.sort();
-    short_hash(&format!("{roots:?} {} {} {}", task.from, home.verified_time, storage.metadata.generation), 16)
+    let recovered = storage.status.as_ref().and_then(|status| status.recovered_time);
+    // Deleting files costs little, so it is also tried again whenever an agent has seen the copy.
+    let seen = home.seen_time.filter(|_| task.imports.is_empty() && task.candidates.is_empty());
+    let (verified, generation) = (home.verified_time, storage.metadata.generation);
+    short_hash(&format!("{roots:?} {} {verified} {generation} {recovered:?} {seen:?}", task.from), 16)
 }
 
 /// Records the result of a finished task. Returns a message if a version could not be imported from the replaced copy.
 fn finish(status: &DatasetStatus, home: &mut Home, task: &Maintenance, inventory: &Inventory) -> Option<String> {
     home.kept_bytes = inventory.bytes;
     home.keeping.written_for.clone_from(&task.roots);
+    home.keeping.needs_cleanup = false;
     let mut failure = None;
     for (root, missing) in &inventory.versions {
         if let Some(path) = missing {
@@ -177,7 +187,9 @@ fn due(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Option<Maint
     });
     let (cluster, from, imports) = match handover {
         Some(handover) => handover,
-        None if roots != home.keeping.written_for => (home.cluster.clone(), String::new(), Vec::new()),
+        None if roots != home.keeping.written_for || home.keeping.needs_cleanup => {
+            (home.cluster.clone(), String::new(), Vec::new())
+        }
         None => return comparison(inputs, status, home),
     };
     imports.iter().for_each(|root| kept::add(&mut roots, root));

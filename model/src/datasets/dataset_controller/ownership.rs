@@ -165,6 +165,7 @@ fn compare_after_return(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
         None if reported.is_behind => {
             home_state::distrusted(home);
             claims::outdate(home);
+            home.keeping.needs_cleanup = true;
             home.claim.description.iter_mut().for_each(|description| description.written = None);
         }
         None => {}

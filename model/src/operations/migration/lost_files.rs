@@ -34,7 +34,10 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return Next::Continue;
     }
     let advice = match spec.source_lost {
-        true => "the dataset's source is unchanged: go on without them with --allow-left-out",
+        true => {
+            "the dataset's source is unchanged, and the copy is between two versions until its next sync: go on without \
+             the files with --allow-left-out"
+        }
         false => "all other files were copied",
     };
     let message = format!("{message}; no copy that can be read has these files; {advice}");

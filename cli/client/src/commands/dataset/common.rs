@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use fluvial_kinds::kinds::dataset::history::VersionInfo;
 use fluvial_kinds::kinds::dataset::reference::{self, split_reference};
 use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
 use fluvial_kinds::kinds::{Dataset, DatasetStatus};
@@ -247,4 +248,14 @@ pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result
     };
     let root = client::get(client, &url, JSON).await?.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
     root.with_context(|| format!("dataset \"{name}\" has not been scanned yet: its contents are unknown"))
+}
+
+/// Where a version's files are, for a table.
+pub(super) fn copies_of(info: &VersionInfo) -> String {
+    match info.kept_in.as_slice() {
+        [] if info.readable => "source".to_owned(),
+        [] if info.incomplete => "incomplete".to_owned(),
+        [] => "none".to_owned(),
+        storages => storages.join(","),
+    }
 }

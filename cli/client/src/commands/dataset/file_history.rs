@@ -12,7 +12,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::common::{path, scan_now};
+use super::common::{copies_of, path, scan_now};
 use super::tree::text;
 use crate::args::duration;
 use crate::client::{self, JSON};
@@ -62,7 +62,13 @@ impl FileHistory<'_> {
         let entries: Vec<Value> = lookups.buffered(PARALLEL_LOOKUPS).try_collect().await?;
         ensure!(entries.iter().any(Value::is_object), "no version of dataset \"{}\" has {:?}", self.name, self.file);
         let (mut rows, mut items, mut before) = (Vec::new(), Vec::new(), &Value::Null);
+        // A version appears once for each time that the source has returned to it.
+        let mut timeline = Vec::new();
         for (info, entry) in versions.iter().zip(&entries) {
+            timeline.extend(info.version.periods(info.current).map(|period| (*period.start(), info, entry)));
+        }
+        timeline.sort_by_key(|(time, ..)| *time);
+        for (time, info, entry) in timeline {
             let change = match (std::mem::replace(&mut before, entry), entry) {
                 (Value::Null, Value::Null) => continue,
                 (Value::Null, _) => "added",
@@ -70,24 +76,21 @@ impl FileHistory<'_> {
                 (before, _) if is_same(before, entry) => "same",
                 _ => "changed",
             };
-            let VersionInfo { version, kept_in, readable, .. } = info;
+            let VersionInfo { version, kept_in, .. } = info;
             let size = entry["size"].as_u64().or(entry["bytes"].as_u64());
-            let copies = match (kept_in.as_slice(), readable) {
-                _ if entry.is_null() => "-".to_owned(),
-                ([], true) => "source".to_owned(),
-                ([], false) => "none".to_owned(),
-                (storages, _) => storages.join(","),
-            };
+            let copies = if entry.is_null() { "-".to_owned() } else { copies_of(info) };
             let modified = text(entry, "mtime").parse::<jiff::Timestamp>().map(|time| format!("{time:.0}"));
             rows.push(vec![
                 version.number.to_string(),
-                format!("{:.0}", version.time),
+                format!("{time:.0}"),
                 change.to_owned(),
                 size.map_or_else(|| "-".to_owned(), output::bytes),
                 modified.unwrap_or_else(|_| "-".to_owned()),
                 copies,
             ]);
-            items.push(json!({ "version": version.number, "time": version.time, "change": change, "entry": entry, "keptIn": kept_in }));
+            items.push(
+                json!({ "version": version.number, "time": time, "change": change, "entry": entry, "keptIn": kept_in }),
+            );
         }
         if self.output != Form::Table {
             return output::value(&items.into(), self.output);
@@ -127,10 +130,17 @@ impl FileHistory<'_> {
         };
         let erasure: Erasure = serde_json::from_value(answer.clone()).context("reading the hub's response")?;
         if !arguments.dry_run {
-            self.wait_for_copies(&erasure, deadline).await?;
+            self.wait_for_copies(deadline).await?;
+        }
+        if erasure.versions.is_empty() {
+            let cleaned =
+                if arguments.dry_run { "" } else { "; the copies have deleted all bytes that no version needs" };
+            eprintln!("warning: no version of dataset \"{name}\" has {file:?}{cleaned}");
         }
         if self.output != Form::Table {
             return output::value(&answer, self.output);
+        } else if erasure.versions.is_empty() {
+            return Ok(());
         }
         let (verb, storages) = (if arguments.dry_run { "would be" } else { "is" }, erasure.storages.join(", "));
         let storages = if storages.is_empty() { storages } else { format!(", and from the copies in {storages}") };
@@ -143,12 +153,12 @@ impl FileHistory<'_> {
         Ok(())
     }
 
-    async fn wait_for_copies(&self, erasure: &Erasure, deadline: Instant) -> Result<()> {
+    async fn wait_for_copies(&self, deadline: Instant) -> Result<()> {
         let mut waiting = WaitReason::new();
         loop {
             let dataset = objects::require::<Dataset>(self.client, self.namespace, self.name).await?;
             let homes = dataset.status.unwrap_or_default().homes;
-            let Some(home) = homes.iter().find(|home| is_pending(home, erasure)) else { return Ok(()) };
+            let Some(home) = homes.iter().find(|home| is_pending(home)) else { return Ok(()) };
             let why = format!("the copy in {} has yet to delete it", home.storage);
             if Instant::now() >= deadline {
                 bail!("{:?} has left the history, but {why}; it does so when it can be reached", self.file);
@@ -160,9 +170,9 @@ impl FileHistory<'_> {
 }
 
 /// Whether a copy still has the erased bytes, or a description with their name.
-fn is_pending(home: &Home, erasure: &Erasure) -> bool {
-    let has_bytes = erasure.versions.iter().any(|version| home.keeping.written_for.contains(&version.old_root));
-    has_bytes || home.claim.description.as_ref().is_some_and(|it| it.series > 0 && it.written.is_none())
+fn is_pending(home: &Home) -> bool {
+    home.keeping.needs_cleanup
+        || home.claim.description.as_ref().is_some_and(|it| it.series > 0 && it.written.is_none())
 }
 
 fn describe(ErasedVersion { number, tags, merged_into, .. }: &ErasedVersion) -> String {

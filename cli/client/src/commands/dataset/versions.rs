@@ -11,7 +11,7 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::common::{explain_time, name_and_version, path, scan_now};
+use super::common::{copies_of, explain_time, name_and_version, path, scan_now};
 use super::file_history::{EraseArgs, FileHistory};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
@@ -213,11 +213,6 @@ fn version_table(answer: &Value) -> Result<String> {
     let versions: Vec<VersionInfo> = objects::decode_answer(answer)?;
     let row = |(at, info): (usize, &VersionInfo)| {
         let version = &info.version;
-        let place = match (info.kept_in.as_slice(), info.readable) {
-            ([], true) => "source".to_owned(),
-            ([], false) => "none".to_owned(),
-            (storages, _) => storages.join(","),
-        };
         let restore_point = match info.kept_until {
             Some(expiry) => format!("restore point until {expiry:.0}"),
             None => "restore point".to_owned(),
@@ -238,7 +233,7 @@ fn version_table(answer: &Value) -> Result<String> {
             output::bytes(version.bytes),
             output::plain(answer[at]["cause"].as_str().unwrap_or(version.cause.as_str())),
             or_dash(version.tags.join(",")),
-            place,
+            copies_of(info),
             states.iter().filter_map(|(is, state)| is.then_some(*state)).collect::<Vec<_>>().join(", "),
         ]
     };

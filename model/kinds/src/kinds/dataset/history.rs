@@ -259,6 +259,9 @@ pub struct VersionInfo {
     pub kept_until: Option<Timestamp>,
     /// According to the catalog, a copy or the sources have the version's files.
     pub readable: bool,
+    /// Copies have the version, but each of them is known to have lost some of its files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
     /// A warning if the version's files are not kept despite its tags, are not yet known to be kept, or may have been
     /// corrupted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -287,8 +290,6 @@ pub struct Erasure {
 pub struct ErasedVersion {
     pub number: u64,
     pub tags: Vec<String>,
-    /// The root that it had before.
-    pub old_root: String,
     /// The version that has the same files as it has now, and takes its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merged_into: Option<u64>,

@@ -196,6 +196,9 @@ pub struct KeepStatus {
     /// The roots of the versions for which files may have been set aside.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written_for: Vec<String>,
+    /// The copy may have set-aside files that no version needs, although `writtenFor` does not say so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_cleanup: bool,
     /// The roots of the kept versions that have lost files, each with the path of one lost file.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub damaged: BTreeMap<String, String>,
