@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 pub use fluvial_base::own_names::CATALOG_DIRECTORY;
 use jiff::SignedDuration;
 
-use crate::copies::kept;
+use crate::copies::{home_state, kept};
 use crate::endpoint::RESERVED_PATTERNS;
 use crate::kinds::dataset::Cutover;
 use crate::kinds::{DatasetStatus, Home, Mount, Storage};
@@ -40,6 +40,17 @@ pub(crate) fn end(status: &mut DatasetStatus) {
         home.keeping.excluded_as_source = Some(ended.excluded_paths().collect());
     }
     status.source_cluster = ended.previous_cluster;
+}
+
+/// Records that the mirror of the cutover in force is given up as a lost or damaged source.
+pub(crate) fn give_up_source(homes: &mut [Home], cutover: &Cutover) {
+    let is_there = |home: &Home| !home.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    for home in homes.iter_mut().filter(|home| is_mirror(cutover, home)) {
+        home_state::may_have_changed(home);
+        home.keeping.excluded_as_source = Some(cutover.excluded_paths().collect());
+        home.keeping.is_former_source = is_there(home);
+        home.rule.clear();
+    }
 }
 
 /// Updates a cutover with the current options and Secrets of its Storage. Ends the cutover if its mirror was

@@ -56,6 +56,28 @@ fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
 }
 
 #[test]
+fn a_second_cutover_leaves_the_damaged_source_alone() {
+    promised("protection/former-source");
+    let up = Up::start(1, &["a"]);
+    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    run(api, "protect d --copies 2 --wait", 0, "");
+    fs::write(source.join("0"), "ransom").unwrap();
+    follow(api);
+    run(api, "cutover d@1 --to one --source-lost", 0, "");
+    run(api, "protect d --copies 1 --wait", 0, "");
+    run(api, "delete copyrule d --wait", 0, "");
+    fs::write(folder.join("one/d/1"), "written only here").unwrap();
+    run(api, "cutover d@1 --to two --source-lost", 0, "");
+    run(api, "protect d --copies 1", 0, "");
+    until_risk(api, "its copy was the source");
+    run(api, "verify d --repair", 0, "");
+    assert_eq!(fs::read_to_string(folder.join("one/d/1")).unwrap(), "written only here");
+    run(api, "sync d --to one --wait", 0, "");
+    until_rows(api, "select at_risk from datasets", &["0"]);
+    assert_eq!(tree::difference(&folder.join("two/d"), &folder.join("one/d")), "");
+}
+
+#[test]
 fn the_last_copy_of_a_version_goes_only_on_request() {
     promised("protection/allow-loss");
     let up = Up::start(1, &["a"]);

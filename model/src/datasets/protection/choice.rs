@@ -295,6 +295,14 @@ fn exclusion(state: &State<'_>, request: &Request, storage: &Storage) -> Option<
             "it was registered for one folder or URI, so only a rule that names it with --to uses it"
         }
         _ if homes.any(|home| state.dataset.has_source_in(home)) => "its copy is the dataset's source",
+        _ if let Some(former) = state.mirrors(name).find(|home| home.keeping.is_former_source) => {
+            return Some(Rejection::Unfit(format!(
+                "its copy was the source, and may have changes that no version has: save them, and then overwrite it with \
+                 `fluvial sync {} {} --wait`",
+                state.dataset.metadata.name,
+                state.options_for(name, state.path_of(former))
+            )));
+        }
         Some(home) if home.keeping.fills_storage => "its copy takes up all of it, so it can keep no tagged version",
         Some(home) if let Some(Hold::Conflict(why)) = Hold::of(home) => return Some(Rejection::Unfit(why)),
         None if state.named_path(name).is_none() => {

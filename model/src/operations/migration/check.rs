@@ -30,6 +30,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
             && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
             && home.state != HomeState::Removing
             && !has_moved_on
+            && (!home.keeping.is_former_source || operation.target().is_some())
     };
     let mut homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
     if preconditions::takes_over(state) {

@@ -40,6 +40,7 @@ pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let is_restored = restores(state, &home);
     let Some(home) = state.home_of(work) else { return };
     home.keeping.restored = is_restored;
+    home.keeping.is_former_source = false;
     if is_restored {
         home.rule.clear();
     }

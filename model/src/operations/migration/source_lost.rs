@@ -6,6 +6,7 @@
 
 use super::context::{Next, State};
 use super::{check, cutover, going_back, preconditions};
+use crate::copies::cutover::give_up_source;
 use crate::copies::{claims, kept, versions};
 use crate::datasets::dataset_controller::{derive_size_texts, rescan};
 use crate::file_report::FileReason;
@@ -160,6 +161,9 @@ fn switch(
     if let Err(next) = cutover::check_mounts(state, dataset, &status) {
         return next;
     }
+    if let Some(earlier) = dataset.cutover() {
+        give_up_source(&mut status.homes, earlier);
+    }
     let later = keep_later_version(&mut status, version);
     versions::switch_to(&mut status, version.number, state.inputs.now);
     derive_size_texts(&mut status);
@@ -169,7 +173,10 @@ fn switch(
         .retain(|condition| ![scanned::CONDITION, rescan::AWAITING_FILES].contains(&condition.kind.as_str()));
     (status.scanned_root, status.source_outage, status.report) = (Some(home.root.clone()), None, None);
     status.observed_generation = dataset.metadata.generation;
-    status.homes.iter_mut().filter(|it| it.id() == home.id()).for_each(claims::outdate);
+    for source in status.homes.iter_mut().filter(|it| it.id() == home.id()) {
+        claims::outdate(source);
+        source.keeping.is_former_source = false;
+    }
     if let Some(protection) = &mut status.protection {
         // The user has chosen this version, so the other copies are updated to it without raising an alarm.
         (protection.version, protection.files) = (version.number, version.files);
@@ -196,12 +203,13 @@ fn attributes_remark(dataset: &Dataset, home: &Home) -> &'static str {
     }
 }
 
-/// Describes a version for messages, with the last time at which the sources were known to have it.
+/// Describes a version for messages. If it is the copy's own, this includes until when the sources were known to have it.
 fn describe(home: &Home, version: &Version) -> String {
-    let time =
-        version.replaced_time.map_or(version.time, |replaced| replaced.min(home.verified_time).max(version.time));
+    let seen = version.replaced_time.map_or(version.time, |replaced| replaced.min(home.verified_time));
+    let is_later = version.has_root(&home.root) && seen.as_second() > version.time.as_second();
+    let seen = if is_later { format!(", current at {seen:.0}") } else { String::new() };
     let files = if version.files == 1 { "file" } else { "files" };
-    format!("{} of {time:.0} ({} {files})", kept::label(version), version.files)
+    format!("{} of {:.0} ({} {files}{seen})", kept::label(version), version.time, version.files)
 }
 
 /// Chooses the copy that becomes the source, and the version that it must have. The copy is the one that the operation
@@ -250,7 +258,10 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
     }
     let others = state.known.homes.iter().filter(|home| is_named(home) && home.state != HomeState::Removing);
     let why = |home: &Home| match &home.claim.conflict {
-        _ if dataset.has_source_in(home) => format!("the copy in {} is the source already", home.storage),
+        _ if dataset.has_source_in(home) => format!(
+            "the copy in {} is the source already: choose another copy, or make one with `fluvial sync {name}@VERSION --to STORAGE`",
+            home.storage
+        ),
         Some(conflict) if home.outage.is_none() => conflict.clone(),
         _ => format!("the copy in {} is {}", home.storage, home.state_name().to_lowercase()),
     };

@@ -212,6 +212,10 @@ pub struct KeepStatus {
     /// The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
+    /// The mirror was the dataset's source until a cutover gave it up as lost or damaged. It may have changes that no
+    /// version has, so rules leave it alone until a user syncs it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_former_source: bool,
     /// Objects were written from a copy in a folder, which has no content types, metadata or tags. The next sync from
     /// the source adds them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
