@@ -2265,6 +2265,33 @@ spec:
                     items:
                       type: string
                     description: The places that earlier passes failed to read. The next pass reads another place, if there is one.
+                  lost:
+                    type: object
+                    properties:
+                      failed:
+                        type: integer
+                        format: int64
+                        description: The number of files that could not be read or written, or are damaged.
+                      leftOut:
+                        type: integer
+                        format: int64
+                        description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                      reasons:
+                        type: object
+                        additionalProperties:
+                          type: integer
+                          format: int64
+                        description: The number of rows for each reason.
+                      examples:
+                        type: array
+                        items:
+                          type: string
+                        description: The first few files that failed or, if none failed, the first few that were left out.
+                      rowsRoot:
+                        type: string
+                        description: The root hash of the blocks that hold the full report.
+                    description: The files that a cutover goes back without, because no copy has them.
+                    x-kubernetes-preserve-unknown-fields: true
                   privateStores:
                     type: object
                     properties:

@@ -327,6 +327,20 @@ spec:
                       description: When the version last stopped being current.
                       type: string
                       format: date-time
+                    gaps:
+                      description: The times in which other versions were current before the dataset returned to this one, oldest first.
+                      type: array
+                      items:
+                        description: A time between two periods in which a version was current.
+                        type: object
+                        properties:
+                          from:
+                            type: string
+                            format: date-time
+                          until:
+                            type: string
+                            format: date-time
+                        x-kubernetes-preserve-unknown-fields: true
                     root:
                       description: |-
                         The root of the version's manifest. The first copy of the version replaces it by the root of a manifest with
@@ -391,6 +405,12 @@ spec:
                           format: date-time
                         supersededTime:
                           description: When the copies were updated to another version.
+                          type: string
+                          format: date-time
+                        extendedTime:
+                          description: |-
+                            A later time from which `keepSeconds` counts: that of an adoption, or that of the next restore point if the ones
+                            in between are gone.
                           type: string
                           format: date-time
                         keepSeconds:
@@ -816,6 +836,12 @@ spec:
                     items:
                       type: string
                     description: The copies that stay and were verified for this request.
+                  allowLoss:
+                    type: boolean
+                    description: Whether earlier versions may be lost with the copies. By default they may, unless a CopyRule has protected them.
+                  loss:
+                    type: string
+                    description: The versions that are lost with the copies, once the request has been checked.
                   checkOnly:
                     type: boolean
                     description: Only check the request. Nothing is removed until the request is repeated.
@@ -920,6 +946,9 @@ spec:
                           type: array
                           items:
                             type: string
+                        needsCleanup:
+                          description: The copy may have set-aside files that no version needs, although `writtenFor` does not say so.
+                          type: boolean
                         damaged:
                           description: The roots of the kept versions that have lost files, each with the path of one lost file.
                           type: object
@@ -939,6 +968,16 @@ spec:
                           type: boolean
                         restored:
                           description: The last sync to the mirror named a version. Rules and drains do not update it, unless a rule names its path.
+                          type: boolean
+                        isFormerSource:
+                          description: |-
+                            The mirror was the dataset's source until a cutover gave it up as lost or damaged. It may have changes that no
+                            version has, so rules leave it alone until a user syncs it.
+                          type: boolean
+                        lacksAttributes:
+                          description: |-
+                            Objects were written from a copy in a folder, which has no content types, metadata or tags. The next sync from
+                            the source adds them.
                           type: boolean
                         pass:
                           description: The DataMigrate whose pass is updating the mirror.
@@ -1239,6 +1278,9 @@ spec:
                     description: |-
                       Set while the copies do not follow a change at the source because it looks like damage. It describes the change,
                       and how to accept it or go back.
+                  busyFiles:
+                    type: string
+                    description: Names the files that changed too fast for the last sync from the sources to copy them.
                   awaitedScan:
                     type: integer
                     format: int64
