@@ -58,6 +58,7 @@ use crate::api::watches::Watches;
 use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
 use crate::blocks::maintenance::run_maintenance;
+use crate::blocks::repair::run_repairs;
 use crate::catalog::{FileIndex, Limits, QueryEngine, run_indexer};
 use crate::clock::{RecordClock, SharedClock, SystemClock};
 use crate::controllers;
@@ -461,6 +462,7 @@ impl Components {
         };
         tasks.spawn(follower.run());
         tasks.spawn(lead(objects.clone(), clock.clone()));
+        tasks.spawn(run_repairs(blocks.clone(), objects.clone()));
         tasks.spawn(run_maintenance(blocks, objects.clone()));
         if options.indexes_files {
             tasks.set.spawn(run_indexer(files, cancel.clone().cancelled_owned().boxed()));

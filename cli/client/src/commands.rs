@@ -44,6 +44,7 @@ mod shared_datasets;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod sync;
+mod times;
 pub(crate) mod token;
 pub(crate) mod ui;
 pub(crate) mod user;

@@ -5,8 +5,9 @@
 //! blocks that all hubs have lost.
 
 mod local;
+mod lost;
 pub mod maintenance;
-mod repair;
+pub mod repair;
 mod sweep;
 
 use std::collections::HashSet;
@@ -26,9 +27,9 @@ use tokio::runtime::Handle;
 
 use self::local::Local;
 pub(crate) use self::local::below;
-use self::repair::Repairs;
+use self::lost::Repairs;
 use crate::peers::Peers;
-use crate::sessions::Registry;
+use crate::session_registry::Registry;
 
 /// The largest accepted block: four times the size that `model::manifest` builds, so that manifests can move to larger
 /// blocks without a hub upgrade.

@@ -19,6 +19,7 @@ pub mod peer_space;
 pub mod peers;
 pub mod reads;
 pub mod recovery;
+mod session_registry;
 pub mod sessions;
 pub mod snapshot;
 pub mod splices;

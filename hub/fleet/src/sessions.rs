@@ -2,7 +2,7 @@
 //!
 //! A session is one agent's stream. The agent identifies itself ([`agent_identity`]), receives missing and changed
 //! assignments ([`feed`], with Secrets watched by [`secrets`]) and its rate allocations ([`rates`]), and sends reports
-//! ([`reports`]). [`event_loop`] runs a session; [`registry`] routes requests to this hub's sessions; [`hubs`] accepts
+//! ([`reports`]). [`event_loop`] runs a session; [`Registry`] routes requests to this hub's sessions; [`hubs`] accepts
 //! such requests from other hubs.
 //!
 //! Invariants: the certificate determines the cluster; only one agent instance per cluster is active; the send queue
@@ -18,7 +18,6 @@ mod feed;
 mod grpc_status;
 pub mod hubs;
 mod rates;
-mod registry;
 mod reports;
 mod second_agent;
 mod secrets;
@@ -42,7 +41,6 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::agent_service_server::AgentService;
 use fluvial_raft::Consistency;
 pub use rates::Rates;
-pub use registry::{AskError, Registry};
 pub use secrets::SecretChanges;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
@@ -57,6 +55,7 @@ use self::grpc_status::object_status;
 pub use self::second_agent::second_agent_refused_at;
 pub use self::store_epoch::{EPOCH_KEY, epoch, epoch_at};
 use crate::blocks::{Batch, BlockError, Blocks, block_hash, block_hashes, verify};
+pub use crate::session_registry::{AskError, Registry};
 
 /// The number of messages buffered per agent; further changes are queued as ids. The buffer is small because an
 /// assignment can be a megabyte, and an agent that does not read keeps the buffer full.

@@ -3,7 +3,7 @@
 //! An agent restart (upgrade or crash) only delays reads: requests wait for the next connection, and incomplete files
 //! are reopened on it. Complete files are read directly, with or without an agent.
 
-mod objects;
+pub mod objects;
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
@@ -22,7 +22,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
 
-pub use self::objects::RemoteObjects;
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::fs::MAX_READ_BYTES;
 use crate::readahead::Readahead;

@@ -9,7 +9,7 @@
 //! forbids mixing the two on one inode, so further opens use the same mode until the inode is closed.
 
 mod entries;
-mod probe;
+pub mod probe;
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
@@ -30,7 +30,6 @@ use nix::sys::resource::{Resource, getrlimit};
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
-pub use self::probe::Probe;
 use crate::directories::{self, Directories, PodVolume};
 use crate::files::{Contents, Files, Opened, ReadAt, read_file};
 use crate::interrupt::{Pending, Requests};
@@ -304,12 +303,6 @@ impl DatasetFs {
         if let Some(number) = found.unrecorded {
             drop(Registered::known(&self.shared.device, &self.shared.table, number));
         }
-    }
-
-    /// Returns a handle for inspecting the running file system.
-    #[must_use]
-    pub fn probe(&self) -> Probe {
-        Probe(self.shared.clone())
     }
 
     /// The file to open for an inode, which is that of the current version if it is unchanged there.

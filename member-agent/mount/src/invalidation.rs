@@ -8,7 +8,7 @@ use std::sync::Arc;
 use fluvial_base::manifest::{Change, Difference, Entry, Item, RelativePath};
 use fuser::{INodeNo, Notifier};
 
-use crate::fs::Probe;
+use crate::fs::probe::Probe;
 use crate::tree::Tree;
 
 const ROOT: INodeNo = INodeNo(1);

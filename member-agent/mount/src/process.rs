@@ -20,10 +20,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-use crate::client::{Client, RemoteFiles, RemoteObjects};
+use crate::client::objects::RemoteObjects;
+use crate::client::{Client, RemoteFiles};
 use crate::device::{self, Access, Device};
 use crate::directories::PodVolume;
-use crate::fs::{DatasetFs, Kernel, Mode, Probe};
+use crate::fs::probe::Probe;
+use crate::fs::{DatasetFs, Kernel, Mode};
 use crate::invalidation::Switch;
 use crate::lock_file::MountLock;
 use crate::placeholder;
@@ -349,7 +351,7 @@ async fn begin_read_only(
         };
         let kernel = Kernel { device: Arc::new(device.file.try_clone()?), table: Arc::new(Mutex::new(table)), found };
         let fs = DatasetFs::new(versions, files, runtime, volume, kernel);
-        let served = Served::Versions(fs.probe());
+        let served = Served::Versions(Probe::of(&fs));
         Ok((fs, served))
     };
     begin(at, inherited, serve).await

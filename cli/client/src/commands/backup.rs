@@ -75,7 +75,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
     let Backup { dataset, repository, check, dry_run, schedule, start } = arguments;
     let operation::ScheduleFields { policy, schedule, trigger } = schedule.fields();
     let (dataset, version) = split_reference(&dataset);
-    super::dataset::explain_time(&client, start.namespace.of(&client), (dataset, version)).await;
+    super::times::explain_time(&client, start.namespace.of(&client), (dataset, version)).await;
     let spec = DataBackupSpec {
         dataset: dataset.to_owned(),
         version: version.unwrap_or_default().to_owned(),

@@ -99,7 +99,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         && source_lost
     {
         let client = client::connect(kubeconfig.clone()).await?;
-        super::dataset::explain_time(&client, start.namespace.of(&client), (name, Some(reference))).await;
+        super::times::explain_time(&client, start.namespace.of(&client), (name, Some(reference))).await;
         match loss(&client, start.namespace.of(&client), name, reference).await {
             Ok(loss) => {
                 loss.lines.iter().for_each(|line| eprintln!("{}", output::plain(line)));

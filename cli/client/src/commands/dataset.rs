@@ -26,7 +26,7 @@ use kube::Client;
 use serde_json::json;
 
 use self::common::{RequestedScan, request_scan, wait_for_scan};
-pub(crate) use self::common::{explain_time, name_and_version, options_secret, path, scan_now, scanned, totals};
+pub(crate) use self::common::{name_and_version, options_secret, path, scan_now, scanned, totals};
 pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
 use super::{delete, report};

@@ -59,7 +59,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let load = new_operation(&namespace, &arguments)?;
-    super::dataset::explain_time(&client, &namespace, name_and_version(&arguments.dataset, None)?).await;
+    super::times::explain_time(&client, &namespace, name_and_version(&arguments.dataset, None)?).await;
     let operation::Made { name, stored: created } = operation::make(&client, &load).await?;
     // A user who may not create the Placement gets no warning here: the load's status says that a cache is missing.
     if arguments.start.wait

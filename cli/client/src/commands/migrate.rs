@@ -271,7 +271,7 @@ pub(super) async fn create(
 ) -> Result<Created> {
     let mut request = new(in_path("namespace", start.namespace.of(client))?, spec, schedule, start);
     let (namespace, name) = request.dataset().unwrap_or_default();
-    super::dataset::explain_time(client, namespace, (name, Some(&request.spec.version))).await;
+    super::times::explain_time(client, namespace, (name, Some(&request.spec.version))).await;
     if request.metadata.name.is_empty() {
         request.metadata.generate_name = format!("{}-", in_path("dataset", request.dataset().unwrap_or_default().1)?);
     }

@@ -106,7 +106,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     let Some(shown) = directory.to_str() else { bail!("directory {}: it is not UTF-8", directory.display()) };
     let (dataset, version) = name_and_version(&arguments.dataset, None)?;
     objects::check_exists::<Dataset>(&client, &namespace, dataset).await?;
-    super::dataset::explain_time(&client, &namespace, (dataset, version)).await;
+    super::times::explain_time(&client, &namespace, (dataset, version)).await;
     let here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
         Err(_) if arguments.cluster.is_some() => Vec::new(),
         here => here?,

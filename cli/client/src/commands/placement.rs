@@ -195,7 +195,7 @@ async fn check_version(client: &Client, namespace: &str, spec: &PlacementSpec) -
         return Ok(());
     }
     for name in &spec.datasets.names {
-        super::dataset::explain_time(client, namespace, (name, Some(&spec.version))).await;
+        super::times::explain_time(client, namespace, (name, Some(&spec.version))).await;
         if let Ok(Some(Dataset { status: Some(status), .. })) = objects::get(client, namespace, name).await
             && !status.versions.is_empty()
             && let Err(unknown) = status.resolve_at(&spec.version, Timestamp::now())

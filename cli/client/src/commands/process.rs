@@ -76,7 +76,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
     let input = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
-    super::dataset::explain_time(&client, &namespace, input).await;
+    super::times::explain_time(&client, &namespace, input).await;
     let operation::Made { name, stored: created } =
         operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());

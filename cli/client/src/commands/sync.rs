@@ -213,7 +213,7 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
         return migrate::report(&client, &created, start).await;
     }
     if !is_location(dataset) {
-        super::dataset::explain_time(&client, namespace, split_reference(dataset)).await;
+        super::times::explain_time(&client, namespace, split_reference(dataset)).await;
     }
     let mut request = places::request(&client, std::slice::from_ref(dataset), to, access).await?;
     filter.apply(&mut request);

@@ -25,7 +25,6 @@ use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::repair::keep_repairing;
 use super::sweep::{DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
 use super::{BlockError, Blocks};
 
@@ -113,7 +112,6 @@ pub fn run_maintenance(blocks: Blocks, objects: Objects) -> BoxFuture<'static, (
             keep_following(&objects, DataMigrate::INFO.prefix(), None, &dropped),
             keep_following(&objects, REPORTS.to_owned(), None, &dropped),
             keep_sweeping(&blocks, &objects, &dropped),
-            keep_repairing(&blocks, &objects),
         );
     })
 }

@@ -11,11 +11,11 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::rates::Rates;
-use super::registry::Registry;
 use super::secrets::SecretChanges;
 use crate::blocks::Blocks;
 use crate::enrol::Issuer;
 use crate::peers::Peers;
+use crate::session_registry::Registry;
 
 /// A message to an agent, boxed because a channel preallocates 32 slots.
 pub(super) type Outgoing = Box<Result<v1::HubMessage, Status>>;

@@ -22,10 +22,10 @@ use super::context::{Outgoing, SessionContext};
 use super::feed::{Feed, Queue};
 use super::grpc_status::{object_status, store_status};
 use super::rates::RateSender;
-use super::registry::SessionEntry;
 use super::reports::{Inbox, Writer};
 use super::store_epoch::epoch;
 use crate::recovery;
+use crate::session_registry::SessionEntry;
 
 /// Timeout for the agent's first message, `Hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,6 +24,7 @@ use super::checksums::Checksums;
 use super::config::PART_BYTES;
 use crate::engine::EngineError;
 
+mod additions;
 pub(super) mod checks;
 mod eviction;
 mod orders;
@@ -188,7 +189,7 @@ impl Index {
                 connection.pragma_update(None, "user_version", SHAPE)?;
             }
             connection.execute_batch(SCHEMA)?;
-            checks::extend_schema(&connection)?;
+            additions::extend_schema(&connection)?;
             Ok(connection)
         };
         Ok(Self { connection: open().map_err(failed("open"))?, memo: RefCell::default() })

@@ -9,15 +9,19 @@ use std::time::Instant;
 use fluvial_base::manifest::RelativePath;
 use fuser::INodeNo;
 
-use super::{Mode, Shared};
+use super::{DatasetFs, Mode, Shared};
 use crate::directories;
 use crate::usage::Counter;
 
 /// A handle for inspecting the running file system: its open files, and how complete files are read.
 #[derive(Clone)]
-pub struct Probe(pub(super) Arc<Shared>);
+pub struct Probe(Arc<Shared>);
 
 impl Probe {
+    pub(crate) fn of(fs: &DatasetFs) -> Self {
+        Self(fs.shared.clone())
+    }
+
     pub(crate) fn usage(&self) -> &Arc<Counter> {
         &self.0.usage
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use fluvial_kinds::kinds::dataset::history::VersionInfo;
-use fluvial_kinds::kinds::dataset::reference::{self, split_reference};
+use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
 use fluvial_kinds::kinds::{Dataset, DatasetStatus};
 use fluvial_kinds::meta::ConditionStatus;
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::options::OptionsSecret;
+use crate::commands::times::explain_time;
 use crate::kinds::in_path;
 use crate::wait::{Pause, Unusable, WaitReason, interruptible};
 use crate::{objects, output};
@@ -220,18 +221,6 @@ pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Resu
         (Some(""), _) => bail!("\"{text}\" has no version after the @: give a number, a tag or a root"),
         (Some(_), Some(flag)) => bail!("both \"{text}\" and --root {flag} name a version: leave out one"),
         _ => Ok((name, reference.or(flag))),
-    }
-}
-
-/// If a reference is a time, tells the user which version it selects. If it selects none, the command's own request
-/// reports that.
-pub(crate) async fn explain_time(client: &Client, namespace: &str, (name, reference): (&str, Option<&str>)) {
-    let is_time = |text: &&str| reference::time(text, jiff::Timestamp::now()).is_some();
-    let Some((reference, dataset)) = reference.filter(is_time).zip(path(namespace, name).ok()) else { return };
-    let url = client::with_query(&format!("{dataset}/versions"), [("version", reference)]);
-    let answer = Box::pin(client::get(client, &url, JSON)).await.unwrap_or_default();
-    if let Some(selection) = answer["selection"].as_str() {
-        eprintln!("{name}@{reference}: {}", output::plain(selection));
     }
 }
 

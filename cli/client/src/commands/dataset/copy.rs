@@ -19,6 +19,7 @@ use self::download::{Download, Existing};
 use self::upload::Upload;
 use super::common;
 use crate::args::Namespace;
+use crate::commands::times::explain_time;
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -75,7 +76,7 @@ async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
             if into.is_some() {
                 eprintln!("warning: there is no local {source:?}, so it is a dataset and {destination:?} a local path");
             }
-            common::explain_time(client, namespace, (name, version)).await;
+            explain_time(client, namespace, (name, version)).await;
             let version = version.unwrap_or_default();
             let existing = match (force, skip_existing) {
                 (true, _) => Existing::Overwrite,

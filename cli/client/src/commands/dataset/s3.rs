@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::args::{Namespace, duration};
+use crate::commands::times::explain_time;
 use crate::{client, output};
 
 #[derive(Debug, Args)]
@@ -86,7 +87,7 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
 /// it.
 async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arguments, text: &str) -> Result<Access> {
     let (name, version) = super::common::name_and_version(text, None)?;
-    super::common::explain_time(client, namespace.of(client), (name, version)).await;
+    explain_time(client, namespace.of(client), (name, version)).await;
     let dataset = super::common::path(namespace.of(client), name)?;
     let (machine, ttl) = (machine::id(), ttl.as_secs().to_string());
     let query =

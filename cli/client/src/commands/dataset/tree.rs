@@ -10,10 +10,11 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::common::{explain_time, name_and_version, path, root, scan_now};
+use super::common::{name_and_version, path, root, scan_now};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::places::{self, AccessArgs};
+use crate::commands::times::explain_time;
 use crate::kinds::in_path;
 use crate::lines::{self, chunk};
 use crate::location::is_location;

@@ -11,10 +11,11 @@ use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::common::{copies_of, explain_time, name_and_version, path, scan_now};
+use super::common::{copies_of, name_and_version, path, scan_now};
 use super::file_history::{EraseArgs, FileHistory};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
+use crate::commands::times::explain_time;
 use crate::objects;
 use crate::output::{self, Form};
 use crate::wait::WaitReason;

@@ -3,30 +3,11 @@
 
 use fluvial_base::cache::CacheVerification;
 use fluvial_base::manifest::Digest;
-use rusqlite::{Connection, OptionalExtension as _, params};
+use rusqlite::{OptionalExtension as _, params};
 
 use super::super::checksums::Checksums;
 use super::{Index, Object, failed, object_of};
 use crate::engine::EngineError;
-
-/// Additions that releases without them can ignore. `checked` is 0 for the objects that such a release has cached.
-const COLUMNS: &str = "BEGIN;
-ALTER TABLE objects ADD COLUMN tag TEXT;
-ALTER TABLE objects ADD COLUMN checked INTEGER NOT NULL DEFAULT 0;
-COMMIT;";
-const TABLES: &str = "
-CREATE TABLE IF NOT EXISTS checksums(object TEXT PRIMARY KEY, blocks BLOB NOT NULL);
-CREATE TRIGGER IF NOT EXISTS forget_checksums AFTER DELETE ON objects
-  BEGIN DELETE FROM checksums WHERE object = old.id; END;
-CREATE TABLE IF NOT EXISTS verifications(uid TEXT PRIMARY KEY, body TEXT NOT NULL) WITHOUT ROWID;
-";
-
-pub(super) fn extend_schema(connection: &Connection) -> rusqlite::Result<()> {
-    if !connection.column_exists(None, "objects", "checked")? {
-        connection.execute_batch(COLUMNS)?;
-    }
-    connection.execute_batch(TABLES)
-}
 
 /// Which objects to check.
 #[derive(Clone)]

@@ -26,9 +26,9 @@ pub enum AskError {
 }
 
 /// A request to an agent, with its reply channel.
-pub(super) struct AgentRequest {
-    pub(super) ask: v1::Ask,
-    pub(super) answer: oneshot::Sender<v1::AskReply>,
+pub(crate) struct AgentRequest {
+    pub(crate) ask: v1::Ask,
+    pub(crate) answer: oneshot::Sender<v1::AskReply>,
 }
 
 struct Live {
@@ -51,13 +51,13 @@ pub struct Registry {
 }
 
 /// A session's registry entry, removed on drop.
-pub(super) struct SessionEntry {
+pub(crate) struct SessionEntry {
     registry: Arc<Registry>,
     cluster: String,
     number: u64,
-    pub(super) questions: mpsc::Receiver<Box<AgentRequest>>,
+    pub(crate) questions: mpsc::Receiver<Box<AgentRequest>>,
     /// Cancelled when a newer session of the same agent replaces this one.
-    pub(super) replaced: CancellationToken,
+    pub(crate) replaced: CancellationToken,
 }
 
 impl Drop for SessionEntry {
@@ -76,7 +76,7 @@ impl Registry {
 
     /// Registers a session, replacing any older session of the cluster: an agent may reconnect before the hub notices
     /// that its old connection is dead.
-    pub(super) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> SessionEntry {
+    pub(crate) fn enter(self: &Arc<Self>, cluster: &str, instance: &str) -> SessionEntry {
         let (sender, questions) = mpsc::channel(MAX_QUEUED_REQUESTS);
         let replaced = CancellationToken::new();
         let mut table = self.table();

@@ -1,0 +1,24 @@
+//! Tells the user which version a time selects.
+
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::dataset::reference;
+use fluvial_kinds::resource::Resource as _;
+use kube::Client;
+
+use crate::client::{self, JSON};
+use crate::kinds::in_path;
+use crate::{objects, output};
+
+/// If a reference is a time, tells the user which version it selects. If it selects none, the command's own request
+/// reports that.
+pub(crate) async fn explain_time(client: &Client, namespace: &str, (name, reference): (&str, Option<&str>)) {
+    let is_time = |text: &&str| reference::time(text, jiff::Timestamp::now()).is_some();
+    let has_names = in_path("namespace", namespace).and_then(|_| in_path("dataset", name)).is_ok();
+    let Some(reference) = reference.filter(|text| has_names && is_time(text)) else { return };
+    let dataset = objects::path(&Dataset::INFO, namespace, Some(name));
+    let url = client::with_query(&format!("{dataset}/versions"), [("version", reference)]);
+    let answer = Box::pin(client::get(client, &url, JSON)).await.unwrap_or_default();
+    if let Some(selection) = answer["selection"].as_str() {
+        eprintln!("{name}@{reference}: {}", output::plain(selection));
+    }
+}

@@ -1,0 +1,66 @@
+//! What readers and the repair task share about lost blocks, and the request for them to agents.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_model::manifest::BlockHash;
+use fluvial_proto::v1;
+use futures::StreamExt as _;
+use prost::Message as _;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use crate::session_registry::Registry;
+
+/// How many agents are asked at once, and how long all of them together may take.
+const CONCURRENT_AGENTS: usize = 32;
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Repairs {
+    requested: Notify,
+    lost: Mutex<Vec<String>>,
+    /// The cluster that had the last blocks. It is asked first, since it probably has the next ones too.
+    last_cluster: Mutex<String>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Repairs {
+    pub fn request(&self) {
+        self.requested.notify_one();
+    }
+
+    pub async fn requested(&self) {
+        self.requested.notified().await;
+    }
+
+    pub fn lost(&self) -> MutexGuard<'_, Vec<String>> {
+        lock(&self.lost)
+    }
+
+    /// Returns the answer of the first agent that has the first of these blocks. The caller must verify the others.
+    pub async fn ask_agents(&self, agents: &Registry, hashes: &[BlockHash]) -> Vec<Bytes> {
+        let names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
+        let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::FindBlocks(v1::BlockNames { hashes: names })) };
+        let (mut clusters, last) = (agents.clusters(), lock(&self.last_cluster).clone());
+        clusters.sort_by_key(|cluster| *cluster != last);
+        let ask = &ask;
+        let call = |cluster: String| async move { (agents.ask(&cluster, ask.clone()).await, cluster) };
+        let mut replies = futures::stream::iter(clusters).map(call).buffer_unordered(CONCURRENT_AGENTS);
+        let first = async {
+            while let Some((reply, cluster)) = replies.next().await {
+                let blocks = reply.ok().and_then(|reply| v1::Block::decode(reply.data).ok()).unwrap_or_default().more;
+                if blocks.first().map(|block| BlockHash::of(block)).as_ref() == hashes.first() {
+                    *lock(&self.last_cluster) = cluster;
+                    return blocks;
+                }
+            }
+            Vec::new()
+        };
+        timeout(ASK_TIMEOUT, first).await.unwrap_or_default()
+    }
+}
