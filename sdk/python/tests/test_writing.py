@@ -245,10 +245,17 @@ def test_a_reader_cannot_write_through_as_file(dataset, source, cached):
         with dataset.as_file("readme") as path, suppress(OSError), path.open("r+b") as file:
             file.write(b"HELLO")
         assert dataset.read_bytes("readme") == (source / "readme").read_bytes() == b"hello"
+    with dataset.as_file("readme") as path:
+        assert path.resolve().read_bytes() == b"hello"
+    (source / "large").write_bytes(LARGE)
+    with dataset.rescan().as_file("large") as path, suppress(OSError), path.open("r+b") as file:
+        file.write(b"HELLO")
+    assert dataset.read_bytes("large") == (source / "large").read_bytes() == LARGE
 
 
 def test_a_damaged_copy_on_this_machine_is_not_read(client, dataset, source, tmp_path):
     (source / "large").write_bytes(LARGE)
+    dataset.rescan()
     dataset.sync(client.create_storage(f"near-{client.namespace}", tmp_path / "near", cluster="a")).run()
     for file in (tmp_path / "near").glob("*/[lr]*"):
         file.write_bytes(file.read_bytes()[:-1] + b"?")
