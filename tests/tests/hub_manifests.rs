@@ -1,4 +1,4 @@
-//! Manifests of many directories: few files at hubs and agents, and their repair by a scan.
+//! Manifests of many directories: few files at hubs and agents, and their repair from an agent.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +15,7 @@ fn count_files(directory: &Path) -> usize {
 }
 
 #[test]
-fn many_directories_take_few_files_and_a_scan_restores_a_damaged_block() {
+fn many_directories_take_few_files_and_an_agent_restores_a_damaged_block() {
     promised("hubs/manifest-database");
     promised("hubs/manifest-repair");
     let mut federation = Federation::start(1, &["a", "b"]);
@@ -42,8 +42,5 @@ fn many_directories_take_few_files_and_a_scan_restores_a_damaged_block() {
     federation.run_hub(1);
     wait_for(DEADLINE, "the hub to serve", || federation.serves(1));
     let count = || api.query("select count(*) as files, sum(size) from files");
-    let refusal = count().unwrap_err();
-    assert!(refusal.contains("`fluvial dataset rescan d`"), "{refusal}");
-    api.run("dataset rescan d");
-    assert_eq!(count().unwrap()[0]["files"], DIRECTORIES);
+    assert_eq!(wait_for(DEADLINE, "the block", count)[0]["files"], DIRECTORIES);
 }
