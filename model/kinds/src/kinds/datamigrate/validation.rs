@@ -1,0 +1,240 @@
+//! ① Validates the ends of a DataMigrate, and which options go with its mode and with each other.
+
+use fluvial_base::manifest::RelativePath;
+
+use super::external::ONLY_FOR_CLAIMS;
+use super::{DataEnd, DataMigrate, DatasetRef, ExternalStorage, MAX_TARGETS, MigrateMode, StorageRef};
+use crate::field::{FieldErrors, Path};
+use crate::kinds::dataset::reference::validate_reference;
+use crate::kinds::operation::Operation as _;
+use crate::names::NameRule;
+use crate::uri::Uri;
+
+impl DataMigrate {
+    fn check_targets(&self, at: &Path, errors: &mut FieldErrors) {
+        let DataEnd { storage, storages, external_storage, .. } = &self.spec.to;
+        if storage.is_some() || external_storage.is_some() {
+            errors.push(at, "must not be set when there is also a storage or externalStorage");
+        }
+        if matches!(self.spec.mode, MigrateMode::Verify | MigrateMode::Cutover) {
+            errors.push(at, "needs mode copy, move or sync");
+        }
+        if storages.len() > MAX_TARGETS {
+            errors.push(at, format!("too many items: {}, must have at most {MAX_TARGETS}", storages.len()));
+        }
+        for (number, StorageRef { name, .. }) in storages.iter().enumerate().take(MAX_TARGETS) {
+            if name.is_empty() {
+                errors.required(&at.index(number).key("name"), "the Storage to migrate to");
+            } else if storages[..number].iter().any(|earlier| earlier.name == *name) {
+                errors.invalid(&at.index(number).key("name"), name, "is named twice");
+            }
+        }
+    }
+
+    pub(super) fn check_target(&self, to: &Path, errors: &mut FieldErrors) {
+        if self.fans_out() {
+            return self.check_targets(&to.key("storages"), errors);
+        }
+        let Some(outside) = &self.spec.to.external_storage else {
+            let is_optional = self.spec.mode == MigrateMode::Verify || self.spec.undo || self.spec.source_lost;
+            if self.target().map_or(!is_optional, str::is_empty) {
+                errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
+            }
+            return;
+        };
+        let at = to.key("externalStorage");
+        if self.target().is_some() {
+            errors.push(&at, "must not be set when there is also a Storage");
+        }
+        outside.check(&at, errors);
+        if outside.is_claim() {
+            return self.check_claim(outside, &at, errors);
+        }
+        if Uri::parse(&outside.uri).is_ok_and(|uri| uri.is_read_only()) {
+            errors.invalid(&at.key("uri"), &outside.uri, "cannot be written to");
+        }
+        if self.spec.mode != MigrateMode::Copy {
+            errors.push(&Path::root("spec").key("mode"), "must be copy: a dataset can only be moved into a Storage");
+        }
+    }
+
+    fn check_claim(&self, claim: &ExternalStorage, at: &Path, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        if !matches!(self.spec.mode, MigrateMode::Copy | MigrateMode::Sync) {
+            errors.push(&spec.key("mode"), "must be copy or sync if the target is a claim");
+        }
+        if !claim.cluster.is_empty()
+            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&claim.cluster)
+        {
+            errors.invalid(&at.key("cluster"), &claim.cluster, problem);
+        }
+        if !claim.options.is_empty() || !claim.encrypt_options.is_empty() {
+            errors.push(at, "a claim takes no options");
+        }
+        for (field, is_set) in [
+            ("follow", self.spec.follow.is_some()),
+            ("maxReplace", self.spec.max_replace.is_some()),
+            ("takeOver", self.spec.take_over),
+        ] {
+            if is_set {
+                errors
+                    .push(&spec.key(field), "needs a Storage as the target: a claim is synced once, or on a schedule");
+            }
+        }
+    }
+
+    /// Validates an import from an external location into a dataset.
+    pub(super) fn check_arrival(&self, outside: &ExternalStorage, spec: &Path, errors: &mut FieldErrors) {
+        outside.check(&spec.key("from").key("externalStorage"), errors);
+        if outside.is_claim() && !outside.cluster.is_empty() {
+            errors.push(&spec.key("from").key("externalStorage").key("cluster"), ONLY_FOR_CLAIMS);
+        }
+        let to = spec.key("to");
+        if self.targets().next().is_some() || self.spec.to.external_storage.is_some() {
+            errors.push(&to, "must be a dataset: data from an external location belongs to no dataset");
+        }
+        match &self.spec.to.dataset {
+            Some(dataset) if !dataset.name.is_empty() => {
+                self.check_namespace(dataset, &to, errors);
+                let path = dataset.path.trim_matches('/');
+                if !path.is_empty()
+                    && let Err(problem) = RelativePath::parse(path)
+                {
+                    errors.invalid(&to.key("dataset").key("path"), &dataset.path, problem);
+                }
+            }
+            _ => errors.required(&to.key("dataset").key("name"), "the dataset to copy into"),
+        }
+        if self.spec.mode != MigrateMode::Copy {
+            errors.push(&spec.key("mode"), "must be copy: data at an external location is never removed");
+        }
+    }
+
+    /// Validates the fields that belong to some modes only.
+    pub(super) fn check_mode(&self, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        for (field, is_set, mode, name) in [
+            ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
+            ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
+            ("keepOwners", spec.keep_owners && self.target_claim().is_none(), MigrateMode::Sync, "sync"),
+            ("noDelete", spec.no_delete, MigrateMode::Sync, "sync"),
+            ("repair", spec.repair, MigrateMode::Verify, "verify"),
+            ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
+            ("sourceLost", spec.source_lost, MigrateMode::Cutover, "cutover"),
+            ("maxReplace", spec.max_replace.is_some(), MigrateMode::Sync, "sync"),
+            ("allowLeftOut", spec.allow_left_out, MigrateMode::Cutover, "cutover"),
+            ("relocateTables", spec.relocate_tables, MigrateMode::Cutover, "cutover"),
+            ("oldSource", spec.old_source, MigrateMode::Verify, "verify"),
+            ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
+        ] {
+            if is_set && spec.mode != mode {
+                errors.push(&at.key(field), format!("needs mode {name}"));
+            }
+        }
+        for (field, is_set) in [
+            ("allowEmpty", spec.allow_empty),
+            ("keepForeign", spec.keep_foreign),
+            ("deleteBefore", spec.delete_before),
+            ("deleteForeign", spec.delete_foreign),
+            ("serverSide", spec.server_side),
+        ] {
+            if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
+                errors.push(&at.key(field), "needs mode sync or cutover");
+            }
+        }
+        if spec.delete_foreign && spec.keep_foreign {
+            errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
+        }
+        for (field, is_set) in
+            [("restoreArchived", spec.restore_archived.is_some()), ("storageClass", !spec.storage_class.is_empty())]
+        {
+            if is_set && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
+                errors.push(&at.key(field), "must not be set for a verification, or with undo or sourceLost");
+            }
+        }
+        if spec.storage_class.len() > 64
+            || !spec.storage_class.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+        {
+            errors.invalid(
+                &at.key("storageClass"),
+                &spec.storage_class,
+                "must be the name of a class, such as STANDARD_IA",
+            );
+        }
+        if spec.relocate_tables && spec.undo {
+            errors.push(&at.key("relocateTables"), "must not be set with undo");
+        }
+        if spec.source_lost && (spec.undo || spec.read_source || self.repetition().is_some()) {
+            errors.push(&at.key("sourceLost"), "must not be set with undo, readSource or a schedule");
+        }
+        if spec.allow_stale && spec.follow.is_some() {
+            errors.push(&at.key("allowStale"), "must not be set with follow: a follower waits for its source");
+        }
+        if spec.read_source && !spec.old_source && (spec.mode != MigrateMode::Cutover || spec.undo) {
+            errors.push(&at.key("readSource"), "needs oldSource, or mode cutover without undo");
+        }
+        if spec.old_source && (spec.repair || self.target().is_some()) {
+            errors.push(&at.key("oldSource"), "checks no copy, so it must not be set with repair or a Storage");
+        }
+        validate_reference(&spec.version, &at.key("version"), errors);
+        let copies_once = spec.mode.makes_new_copy() || (spec.mode == MigrateMode::Sync && spec.follow.is_none());
+        if !spec.version.is_empty() && (!(copies_once || spec.source_lost) || spec.from.dataset.is_none()) {
+            errors.invalid(
+                &at.key("version"),
+                &spec.version,
+                "only a migration or a single sync of a dataset can name a version, or a cutover with sourceLost (--source-lost)",
+            );
+        }
+        self.check_storage_paths(errors);
+        if !spec.from.storages.is_empty() {
+            errors.push(&at.key("from").key("storages"), "must not be set: the cheapest copy is read");
+        }
+        if spec.follow.is_some() && self.repetition().is_some() {
+            errors.push(&at.key("follow"), "never ends, so it cannot have a schedule");
+        }
+        if spec.follow.is_some_and(|follow| follow.interval_seconds == Some(0)) {
+            errors.push(&at.key("follow").key("intervalSeconds"), "must be at least 1");
+        }
+        if spec.take_over
+            && (!matches!(spec.mode, MigrateMode::Sync | MigrateMode::Verify) || self.repetition().is_some())
+        {
+            errors.push(&at.key("takeOver"), "needs mode sync or verify, and no schedule: it is consent for one time");
+        }
+        if spec.common.dry_run && spec.mode == MigrateMode::Verify {
+            errors.push(&at.key("dryRun"), "must not be set for a verification");
+        }
+    }
+
+    pub(super) fn check_limits(&self, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        if spec.no_delete && (spec.delete_before || spec.delete_foreign || spec.max_replace.is_some()) {
+            errors.push(&at.key("noDelete"), "must not be set with deleteBefore, deleteForeign or maxReplace");
+        }
+        if spec.bytes_per_second == Some(0) {
+            errors.push(&at.key("bytesPerSecond"), "must be at least 1; omit it to copy without a limit");
+        }
+        if spec.bytes_per_second.is_some() && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
+            errors.push(&at.key("bytesPerSecond"), "must not be set for a verification, or with undo or sourceLost");
+        }
+    }
+
+    fn check_storage_paths(&self, errors: &mut FieldErrors) {
+        for (StorageRef { path, .. }, at) in self.storage_fields() {
+            let inner = path.trim_matches('/');
+            if !path.is_empty() && self.spec.mode.makes_new_copy() {
+                errors.invalid(&at.key("path"), path, "needs mode sync: a migration chooses the path of its copy");
+            } else if !inner.is_empty()
+                && let Err(problem) = RelativePath::parse(inner)
+            {
+                errors.invalid(&at.key("path"), path, problem);
+            }
+        }
+    }
+
+    pub(super) fn check_namespace(&self, dataset: &DatasetRef, end: &Path, errors: &mut FieldErrors) {
+        if !dataset.namespace.is_empty() && dataset.namespace != self.metadata.namespace {
+            let at = end.key("dataset").key("namespace");
+            errors.invalid(&at, &dataset.namespace, "must be the operation's own namespace");
+        }
+    }
+}
