@@ -223,7 +223,7 @@ async fn batches_are_bounded_and_hold_their_memory_until_they_are_sent() {
     let relays = Relays::new(1, StaticExports::Claims(claims));
     let batch = |count, length| {
         let ranges = vec![v1::RelayRange { path: "../outside".to_owned(), length, ..Default::default() }; count];
-        let request = v1::RelayBatchRequest { operation: "claim".to_owned(), source: 0, ranges };
+        let request = v1::RelayBatchRequest { operation: "claim".to_owned(), source: 0, ranges, accepts_stride: true };
         relays.read_batch(tonic::Request::new(request)).map(|response| response.map_err(|status| status.code()))
     };
     for (count, length) in [(65, 1), (2, MIB as u64), (2, u64::MAX)] {

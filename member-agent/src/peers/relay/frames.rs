@@ -1,7 +1,12 @@
 //! Encodes the data of a batch as frames. A frame is compressed with zstd if a sample of it compresses well.
+//!
+//! In an array of floating-point numbers, the bytes with the exponents compress well and the others hardly at all. So the
+//! sample is also tried with its bytes grouped by their position in numbers of two and of four bytes.
 
 use bytes::Bytes;
 use fluvial_proto::v1;
+use zstd::bulk::Compressor;
+use zstd::zstd_safe::CParameter;
 
 /// The size of a frame before compression. Small files share a frame, so that they are compressed together.
 const FRAME: usize = 256 << 10;
@@ -10,55 +15,131 @@ const SLICES: usize = 4;
 const SLICE: usize = 2 << 10;
 /// The zstd level. At this level, one core keeps up with several Gbit/s.
 const LEVEL: i32 = 1;
+/// The sizes of numbers by which bytes may be grouped. A stride of 1 leaves the bytes in their order.
+const STRIDES: [usize; 3] = [1, 2, 4];
+/// The shortest match in a group. Shorter ones occur by chance among exponents, and cost more than the bytes themselves.
+const SHORTEST_MATCH: u32 = 7;
 
 /// Splits data into frames. There is always at least one frame.
-pub(super) fn encode(mut contents: Bytes) -> Vec<v1::RelayFrame> {
+pub(super) fn encode(mut contents: Bytes, accepts_stride: bool) -> Vec<v1::RelayFrame> {
+    let strides = if accepts_stride { &STRIDES[..] } else { &STRIDES[..1] };
     let mut frames = Vec::new();
     while frames.is_empty() || !contents.is_empty() {
         let plain = contents.split_to(contents.len().min(FRAME));
-        let smaller = if is_promising(&plain) { compress(&plain) } else { None };
-        frames.push(v1::RelayFrame { zstd: smaller.is_some(), data: smaller.unwrap_or(plain), results: Vec::new() });
+        let smaller = best_stride(&plain, strides).and_then(|stride| Some((stride, compress(&plain, stride)?)));
+        frames.push(match smaller {
+            Some((stride, data)) => v1::RelayFrame { data, zstd: true, stride: stride as u32, results: Vec::new() },
+            None => v1::RelayFrame { data: plain, ..v1::RelayFrame::default() },
+        });
     }
     frames
 }
 
 /// Returns `None` for a frame that is damaged or expands to more than a frame holds.
 pub(super) fn decode(frame: v1::RelayFrame) -> Option<Bytes> {
-    if frame.zstd { zstd::bulk::decompress(&frame.data, FRAME).ok().map(Bytes::from) } else { Some(frame.data) }
-}
-
-fn is_promising(data: &[u8]) -> bool {
-    if data.len() <= SLICES * SLICE {
-        return true;
+    if !frame.zstd {
+        return Some(frame.data);
     }
-    let sample: Vec<&[u8]> = data.chunks_exact(data.len() / SLICES).map(|section| &section[..SLICE]).collect();
-    compress(&sample.concat()).is_some()
+    let data = zstd::bulk::decompress(&frame.data, FRAME).ok()?;
+    match frame.stride as usize {
+        0 | 1 => Some(data.into()),
+        stride => STRIDES.contains(&stride).then(|| interleave(&data, stride).into()),
+    }
 }
 
-/// Compresses data. `None` unless that saves at least a tenth of its size.
-fn compress(data: &[u8]) -> Option<Bytes> {
-    zstd::bulk::compress(data, LEVEL).ok().filter(|smaller| smaller.len() * 10 <= data.len() * 9).map(Bytes::from)
+/// The stride with which a sample of the data becomes smallest; `None` if it does not shrink.
+fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
+    if data.len() <= SLICES * SLICE {
+        return Some(1);
+    }
+    // All slices begin at the same position within a number.
+    let section = data.len() / SLICES / 4 * 4;
+    let slices: Vec<&[u8]> = data.chunks_exact(section).map(|section| &section[..SLICE]).collect();
+    let sample = slices.concat();
+    let sizes = strides.iter().filter_map(|stride| Some((compress(&sample, *stride)?.len(), *stride)));
+    sizes.min().map(|(_, stride)| stride)
+}
+
+/// Compresses each group of bytes by itself. `None` unless that saves at least a tenth of the size.
+fn compress(data: &[u8], stride: usize) -> Option<Bytes> {
+    let mut compressor = Compressor::new(LEVEL).ok()?;
+    let smaller = if stride == 1 {
+        compressor.compress(data).ok()?
+    } else {
+        compressor.set_parameter(CParameter::MinMatch(SHORTEST_MATCH)).ok()?;
+        let groups = (0..stride).map(|first| compressor.compress(&group(data, first, stride)).ok());
+        groups.collect::<Option<Vec<_>>>()?.concat()
+    };
+    (smaller.len() * 10 <= data.len() * 9).then(|| smaller.into())
+}
+
+fn group(data: &[u8], first: usize, stride: usize) -> Vec<u8> {
+    data.iter().skip(first).step_by(stride).copied().collect()
+}
+
+/// Puts the bytes of consecutive groups back into their order.
+fn interleave(groups: &[u8], stride: usize) -> Vec<u8> {
+    let mut data = vec![0; groups.len()];
+    let mut bytes = groups.iter();
+    for first in 0..stride {
+        data.iter_mut().skip(first).step_by(stride).zip(&mut bytes).for_each(|(place, byte)| *place = *byte);
+    }
+    data
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn random(length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; length];
+        blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+        bytes
+    }
+
+    /// Numbers that are about normally distributed, of which only the `width` most significant bytes are kept.
+    fn weights(count: usize, width: usize) -> Vec<u8> {
+        let random = random(8 * count);
+        let sums = random
+            .chunks(8)
+            .map(|bytes| bytes.chunks(2).map(|pair| f32::from(i16::from_le_bytes([pair[0], pair[1]]))).sum::<f32>());
+        sums.flat_map(|sum| (sum / 1.9e6).to_le_bytes().into_iter().skip(4 - width)).collect()
+    }
+
+    /// Checks that the frames decode to the contents, and returns their share of the contents' size.
+    fn percent(contents: &[u8], accepts_stride: bool) -> usize {
+        let frames = encode(Bytes::copy_from_slice(contents), accepts_stride);
+        assert!(accepts_stride || frames.iter().all(|frame| frame.stride <= 1));
+        let size: usize = frames.iter().map(|frame| frame.data.len()).sum();
+        assert!(frames.into_iter().filter_map(decode).collect::<Vec<_>>().concat() == contents);
+        size * 100 / contents.len()
+    }
+
     #[test]
     fn only_frames_that_shrink_are_compressed() {
-        let mut contents = vec![b'a'; 2 * FRAME + 3];
-        blake3::Hasher::new().finalize_xof().fill(&mut contents[..FRAME]);
-        assert!(!is_promising(&contents[..FRAME]));
-        let frames = encode(contents.clone().into());
+        let contents = [random(FRAME), vec![b'a'; FRAME + 3]].concat();
+        let frames = encode(contents.clone().into(), true);
         assert_eq!(frames.iter().map(|frame| frame.zstd).collect::<Vec<_>>(), [false, true, false]);
-        assert!(frames.into_iter().filter_map(decode).collect::<Vec<_>>().concat() == contents);
-        assert_eq!(encode(Bytes::new()), [v1::RelayFrame::default()]);
+        assert_eq!(percent(&contents, true), 50);
+        assert_eq!(encode(Bytes::new(), true), [v1::RelayFrame::default()]);
+    }
+
+    #[test]
+    fn weights_shrink_more_when_grouped_wherever_they_begin_and_end() {
+        for (width, most) in [(2, 70), (4, 86)] {
+            let weights = weights(100_000, width);
+            for contents in [&weights[..], &weights[1..], &weights[3..weights.len() - 2]] {
+                let grouped = percent(contents, true);
+                assert!(grouped <= most && grouped + 5 < percent(contents, false), "{width}: {grouped}");
+            }
+        }
     }
 
     #[test]
     fn damaged_and_oversized_frames_are_refused() {
-        for data in [Bytes::from("not zstd"), compress(&vec![0; FRAME + 1]).unwrap()] {
-            assert_eq!(decode(v1::RelayFrame { data, zstd: true, results: Vec::new() }), None);
+        let zeros = |length| compress(&vec![0; length], 1).unwrap();
+        for (data, stride) in [(Bytes::from("not zstd"), 0), (zeros(FRAME + 1), 1), (zeros(FRAME), u32::MAX)] {
+            assert_eq!(decode(v1::RelayFrame { data, zstd: true, stride, results: Vec::new() }), None);
         }
     }
 }

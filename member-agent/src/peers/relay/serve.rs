@@ -349,7 +349,7 @@ impl RelayService for Relays {
             return Ok(Response::new(Box::pin(futures::stream::empty())));
         }
         let source = self.source(&request, &asked.operation, asked.source)?;
-        source.read_batch(request.into_inner().ranges).await.map(Response::new)
+        source.read_batch(request.into_inner()).await.map(Response::new)
     }
 
     async fn cut(&self, request: Request<v1::RelayCutRequest>) -> Result<Response<Self::CutStream>, Status> {

@@ -94,7 +94,7 @@ impl Source {
     /// Reads all ranges, and holds their memory until the connection has taken the last frame.
     pub(super) async fn read_batch(
         &self,
-        ranges: Vec<v1::RelayRange>,
+        v1::RelayBatchRequest { ranges, accepts_stride, .. }: v1::RelayBatchRequest,
     ) -> Result<ResponseStream<v1::RelayFrame>, Status> {
         let (count, bytes) = (ranges.len(), ranges.iter().map(|range| range.length).fold(0, u64::saturating_add));
         if count > BATCH_RANGES || bytes > CHUNK {
@@ -110,8 +110,9 @@ impl Source {
         let reads = stream::iter(ranges).map(|range| self.read_range(range)).buffered(at_once);
         let (results, contents): (Vec<_>, Vec<_>) = reads.map(|read| read.unwrap_or_else(failed)).unzip().await;
         let contents = <[Bytes; 1]>::try_from(contents).map_or_else(|many| many.concat().into(), |[only]| only);
-        let mut frames =
-            fluvial_runtime::spawn_blocking(|| frames::encode(contents)).await.map_err(|_| shutting_down())?;
+        let mut frames = fluvial_runtime::spawn_blocking(move || frames::encode(contents, accepts_stride))
+            .await
+            .map_err(|_| shutting_down())?;
         frames[0].results = results;
         Ok(Box::pin(stream::iter(frames).map(move |frame| {
             let _held = &memory;
