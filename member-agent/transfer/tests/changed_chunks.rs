@@ -28,6 +28,10 @@ struct Counted {
 impl Relay for Counted {
     fn limit(&self, _: Rate) {}
 
+    fn wire_bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
     async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
         read_chunks(&*self.backend, request).await.map(Some)
     }

@@ -54,6 +54,12 @@ pub struct Changes {
     /// The part of `bytes` that the store copies by itself, with `serverSide`.
     #[serde(skip_serializing_if = "is_zero")]
     pub server_side: u64,
+    /// In the result of a relay: the bytes that passed between the two agents, including listings.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub wire_bytes: u64,
+    /// In the result of a relay: how much less that is than the whole files that were written.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub saved_bytes: u64,
     /// In a plan: the most bytes that comparing files reads from the source.
     pub compared_bytes: u64,
     /// The number of the dataset's files that the target had before the pass.

@@ -324,6 +324,10 @@ impl Relay for RelayBackend {
         self.connections.limit(rate);
     }
 
+    fn wire_bytes(&self) -> u64 {
+        self.connections.wire_bytes()
+    }
+
     async fn chunks(&self, asked: &ChunkRequest) -> Result<Option<Chunks>, TransferError> {
         const OP: &str = "hash";
         let ChunkRequest { path, tag, range, average_size, part_size } = asked;

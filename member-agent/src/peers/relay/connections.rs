@@ -65,6 +65,8 @@ pub struct Connections {
     limit: OnceLock<Limit>,
     /// Bytes that were charged to the rate limit but not sent. Later reads use them up first.
     credit: AtomicU64,
+    /// The bytes that were charged, corrected by those that arrived.
+    wire_bytes: AtomicU64,
     /// Ends the attempts to open connections.
     closed: CancellationToken,
 }
@@ -84,6 +86,7 @@ impl Connections {
             responses: AtomicU64::new(0),
             limit: OnceLock::new(),
             credit: AtomicU64::new(0),
+            wire_bytes: AtomicU64::new(0),
             closed: CancellationToken::new(),
         }
     }
@@ -160,8 +163,13 @@ impl Connections {
         self.limit.get_or_init(|| Limit::new(rate));
     }
 
-    /// Waits until the Link's rate limit allows another `bytes`.
+    pub(super) fn wire_bytes(&self) -> u64 {
+        self.wire_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Counts another `bytes`, and waits until the Link's rate limit allows them.
     pub(super) async fn charge(&self, bytes: u64) {
+        self.wire_bytes.fetch_add(bytes, Ordering::Relaxed);
         let Some(limit) = self.limit.get() else { return };
         let credit = self.credit.swap(0, Ordering::Relaxed).min(MAX_CREDIT);
         self.credit.fetch_add(credit.saturating_sub(bytes), Ordering::Relaxed);
@@ -174,6 +182,7 @@ impl Connections {
             self.charge(arrived - charged).await;
         } else {
             self.credit.fetch_add(charged - arrived, Ordering::Relaxed);
+            self.wire_bytes.fetch_sub(charged - arrived, Ordering::Relaxed);
         }
     }
 }
@@ -236,6 +245,7 @@ mod tests {
                 connections.settle(CHUNK, arrived).await;
             }
             assert!(start.elapsed().as_secs().abs_diff(seconds) <= 1, "{arrived}: {:?}", start.elapsed());
+            assert_eq!(connections.wire_bytes(), 100 * arrived);
         }
     }
 

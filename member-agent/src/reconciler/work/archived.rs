@@ -46,6 +46,8 @@ fn combined(earlier: Changes, last: Changes) -> Changes {
         compared: earlier.compared + last.compared,
         unchanged: last.unchanged.saturating_sub(earlier.added + earlier.changed + earlier.renamed + earlier.compared),
         bytes: earlier.bytes + last.bytes,
+        wire_bytes: earlier.wire_bytes + last.wire_bytes,
+        saved_bytes: earlier.saved_bytes + last.saved_bytes,
         previous_files: earlier.previous_files,
         replaced_foreign: earlier.replaced_foreign + last.replaced_foreign,
         removed_foreign: earlier.removed_foreign + last.removed_foreign,

@@ -14,6 +14,9 @@ pub trait Relay: Send + Sync {
     /// Limits the bytes on the wire, for all sources of the operation together. Only the first call counts.
     fn limit(&self, rate: Rate);
 
+    /// The bytes that have arrived from the other agent so far, for all sources of the operation together.
+    fn wire_bytes(&self) -> u64;
+
     /// Asks the other agent to cut a range into [`crate::hashing::chunks`]. Returns `None` if that agent's release is
     /// too old.
     async fn chunks(&self, request: &ChunkRequest) -> Result<Option<Chunks>, TransferError>;

@@ -147,6 +147,7 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
 
 impl Shared {
     fn count_written(&self, row: &Listed, candidates: &Candidates, reused: u64) -> Result<(), TransferError> {
+        self.meter.written.fetch_add(row.entry.totals().bytes, Ordering::Relaxed);
         let mut tally = self.tally();
         tally.bytes += row.entry.totals().bytes.saturating_sub(reused);
         if candidates.there.is_some() || candidates.in_previous.is_some() {

@@ -231,6 +231,10 @@ async fn plan_and_apply(
     if stopped_by.is_some() || !job.mode.is_in_place() {
         changes.removed = planned.removed;
     }
+    if let Some(relay) = shared.sources.iter().find_map(|mount| mount.backend.as_relay()) {
+        changes.wire_bytes = relay.wire_bytes();
+        changes.saved_bytes = shared.meter.written.load(Ordering::Relaxed).saturating_sub(changes.wire_bytes);
+    }
     if job.mode == Mode::Check {
         if !job.is_read_only() {
             directories::restrict(shared).await?;

@@ -69,6 +69,8 @@ pub(super) struct Meter {
     pub(super) server_side: AtomicU64,
     /// Bytes taken from the previous copy by this run.
     pub(super) unchanged: AtomicU64,
+    /// The size of the whole files that this run has written, including the chunks that a relay did not send.
+    pub(super) written: AtomicU64,
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
 }
 
@@ -83,6 +85,7 @@ impl Meter {
             parts_reused: AtomicU64::new(0),
             server_side: AtomicU64::new(0),
             unchanged: AtomicU64::new(0),
+            written: AtomicU64::new(0),
             sample: Mutex::new(None),
         }
     }

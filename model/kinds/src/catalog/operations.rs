@@ -1,6 +1,7 @@
 //! ② The tables of operations and of syncs that follow their sources.
 
 use fluvial_base::table::{Row, Rows};
+use fluvial_base::transfer::Changes;
 use jiff::Timestamp;
 
 use super::declare::{annotations, json, non_empty, table};
@@ -30,6 +31,8 @@ struct Details<'a> {
     is_dry_run: bool,
     /// For a follower: when its last complete pass began.
     synced_time: Option<Timestamp>,
+    /// The result of the last pass, if that was relayed.
+    relayed: Option<Changes>,
 }
 
 const fn rows_of<R: Resource>() -> Rows {
@@ -85,6 +88,10 @@ table! {
         problem: Text "What blocks the operation, or why a schedule's last run failed; otherwise null."
             = problem(status);
         problem_since: Time "When the problem began." = status.problem.as_ref().map(|problem| problem.since);
+        wire_bytes: Integer "The bytes that passed between two agents in its last pass; null unless that was relayed."
+            = details.relayed.map(|changes| changes.wire_bytes);
+        saved_bytes: Integer "How much less `wire_bytes` is than the files that the pass wrote."
+            = details.relayed.map(|changes| changes.saved_bytes);
     }
 }
 
@@ -195,6 +202,7 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
         target: &target(migration),
         is_dry_run: migration.spec.common.dry_run,
         synced_time: status.and_then(|status| status.follow.as_ref()?.synced_time),
+        relayed: status.and_then(|status| status.changes).filter(|changes| changes.wire_bytes > 0),
         ..Details::default()
     };
     let mut rows = of_operation(migration, &details);

@@ -290,7 +290,12 @@ pub(super) fn describe(changes: &Changes) -> String {
         inside => format!("{} copied inside the store, ", human_bytes(inside)),
     };
     let transferred = human_bytes(bytes.saturating_sub(changes.server_side));
-    format!("{}{inside}{transferred} transferred", counts.collect::<String>())
+    let on_wire = match (changes.wire_bytes, changes.saved_bytes) {
+        (0, _) => String::new(),
+        (wire, 0) => format!(" ({} on the wire)", human_bytes(wire)),
+        (wire, saved) => format!(" ({} on the wire, {} saved)", human_bytes(wire), human_bytes(saved)),
+    };
+    format!("{}{inside}{transferred} transferred{on_wire}", counts.collect::<String>())
 }
 
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
