@@ -23,6 +23,7 @@ pub struct RuleChange {
     pub interval: Option<String>,
     pub keep: Option<String>,
     pub server_side: Option<bool>,
+    pub through: Option<String>,
 }
 
 impl RuleChange {
@@ -68,6 +69,7 @@ impl RuleChange {
             interval: text(&self.interval, old.interval),
             keep: text(&self.keep, old.keep),
             server_side: self.server_side.unwrap_or(old.server_side),
+            through: self.through.clone().unwrap_or(old.through),
         })
     }
 

@@ -49,6 +49,7 @@ mod running;
 mod source_lost;
 mod space;
 mod start;
+mod through;
 mod volume;
 
 /// Decides the next state.

@@ -347,6 +347,47 @@ pub(crate) fn choose_around(
     search.run(sources).ok_or(search.refused)
 }
 
+/// The relay that the user has named for several targets, as it applies to one of them. It is empty for a Storage of that
+/// cluster, whose agent needs no relay.
+pub(crate) fn through_for<'a>(through: &'a str, target: Option<&Storage>) -> &'a str {
+    if target.is_some_and(|target| target.spec.cluster == through) { "" } else { through }
+}
+
+/// The route on which the agent of `executor` writes the target, and reads the source through the agent of `through`.
+///
+/// # Errors
+/// With the reason, if either agent cannot do its part.
+pub(crate) fn relayed_by(
+    (through, executor): (&str, &str),
+    source: &Source,
+    target: &Storage,
+    clusters: &BTreeMap<String, Cluster>,
+    scope: Scope<'_>,
+) -> Result<Route, NoRoute> {
+    let mut search = Search { cluster: executor, ..Search::new(target, clusters, scope) };
+    let plan = format!("relay from {} by {executor} through {through}", source.what);
+    for (name, is_only_way) in [(through, source.is_only_in(through)), (executor, search.is_local)] {
+        let why = match clusters.get(name) {
+            _ if !scope.may_use(name, is_only_way) => {
+                search.refuse_without_grant(&plan, name);
+                continue;
+            }
+            None => Some(format!("there is no cluster {name}")),
+            Some(cluster) if !is_available(cluster) => {
+                search.refused.may_change = cluster.metadata.deletion_timestamp.is_none();
+                Some(format!("cluster {name} is {}", cluster.state().as_str()))
+            }
+            Some(_) if name == executor => search.write_refusal(name),
+            Some(_) if !source.reached_by(name) => Some(format!("{name} does not reach {}", place(source))),
+            Some(cluster) => source.identity_refusal(cluster),
+        };
+        why.into_iter().for_each(|why| search.refuse(format!("{plan}: {why}")));
+    }
+    let served = Source { cluster: Some(through.to_owned()), ..source.clone() };
+    let route = if search.refused.reasons.is_empty() { search.relayed(&served) } else { None };
+    route.map(|route| Route { source: source.clone(), ..route }).ok_or(search.refused)
+}
+
 /// Whether a Storage is at the name of a Kubernetes Service, which in another cluster would name another server.
 pub(crate) fn is_service(storage: &Storage) -> bool {
     storage.spec.options.get("endpoint").is_some_and(|server| is_service_name(server))

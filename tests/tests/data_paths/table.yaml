@@ -497,6 +497,7 @@ exempt:
     *.runAfter.apiVersion *.runAfter.name *.runAfter.namespace *.trigger.events.operation.apiVersion
     *.trigger.events.operation.name *.trigger.events.operation.namespace *.trigger.events.cluster *.trigger.events.hook
   It chooses among the clusters that are granted, or among their nodes: >-
+    DataMigrate.spec.through CopyRule.spec.through
     *.tolerations *.nodeSelector *.affinity *.schedulerName Dataset.spec.nodeAffinity.required *.affinityStrategy.policy
     *.affinityStrategy.*.name *.affinityStrategy.dependOn.apiVersion *.affinityStrategy.dependOn.namespace
   A row tries it in another form: >-

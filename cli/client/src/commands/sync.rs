@@ -26,7 +26,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
         "Speed, cost and verification",
-        "bwlimit server_side parallelism max_cost storage_class restore_archived verify allow_stale",
+        "bwlimit server_side through parallelism max_cost storage_class restore_archived verify allow_stale",
     ),
     ("The operation", "interval schedule time_zone name priority timeout output"),
 ];
@@ -135,11 +135,15 @@ pub(super) struct MirrorArgs {
     /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no digests.
     #[arg(long)]
     server_side: bool,
+    /// Have this cluster's agent read the source, and relay it to the target's agent: compressed, and only the changed chunks.
+    #[arg(long, value_name = "CLUSTER", conflicts_with = "server_side")]
+    through: Option<String>,
 }
 
 impl MirrorArgs {
     pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side } = *self;
+        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through } = *self;
+        let spec = DataMigrateSpec { through: through.clone().unwrap_or_default(), ..spec };
         DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ..spec }
     }
 }

@@ -71,6 +71,9 @@ pub struct CopyRuleSpec {
     /// Such objects get no digests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
+    /// The cluster whose agent reads the sources and relays them, compressed, to the Storages of other clusters.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub through: String,
 }
 
 /// Accepts a number as well as a string, because YAML reads `keep: 0` as a number.
@@ -292,6 +295,11 @@ impl Resource for CopyRule {
             [("replaceAfter", &spec.replace_after), ("verifyEvery", &spec.verify_every), ("interval", &spec.interval)]
         {
             validate_duration(text.as_ref(), &at.key(field), errors);
+        }
+        if !spec.through.is_empty()
+            && let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through)
+        {
+            errors.invalid(&at.key("through"), &spec.through, problem);
         }
         if !spec.keeps_none() {
             validate_duration(spec.keep.as_ref(), &at.key("keep"), errors);

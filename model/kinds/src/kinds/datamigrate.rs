@@ -96,7 +96,7 @@ impl MigrateVerify {
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
 /// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-/// `noDelete`, `bytesPerSecond`.
+/// `noDelete`, `bytesPerSecond`, `through`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -143,6 +143,10 @@ pub struct DataMigrateSpec {
     /// get no digests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
+    /// With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the target's
+    /// agent.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub through: String,
     /// With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
     /// and links. In a folder or a claim, an administrator must allow this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -439,6 +443,7 @@ impl Resource for DataMigrate {
         }
         self.check_mode(&spec, errors);
         self.check_limits(&spec, errors);
+        self.check_through(&spec, errors);
         if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
             errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
@@ -454,7 +459,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
-                    storage_class, server_side, keep_owners, no_delete, bytes_per_second;
+                    storage_class, server_side, through, keep_owners, no_delete, bytes_per_second;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,

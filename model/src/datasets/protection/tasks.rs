@@ -10,10 +10,11 @@ use crate::kinds::copyrule::{FOR_RULE, KEEP_ONLY};
 use crate::kinds::dataset::CopyTask;
 use crate::kinds::{
     CommonSpec, CopyRuleSpec, DataEnd, DataMigrate, DataMigrateSpec, DatasetRef, DatasetStatus, HomeState, MigrateMode,
-    Operation as _, OperationPhase, StorageRef,
+    Operation as _, OperationPhase, Storage, StorageRef,
 };
 use crate::manifest::short_hash;
 use crate::reason::Reason;
+use crate::routing::route::through_for;
 
 const BACKOFF: Backoff = Backoff::new(std::time::Duration::from_secs(2), std::time::Duration::from_mins(10));
 /// How long an operation may be stuck before it is cancelled to free its slot. A mirror keeps its progress when that
@@ -235,7 +236,7 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
         Need::Verification => (spec.mode, spec.repair, spec.keep_foreign) = (MigrateMode::Verify, true, false),
     }
     if let Some(rule) = state.inputs.rules.iter().find(|it| it.metadata.name == rule) {
-        apply_options(&rule.spec, &mut spec);
+        apply_options(&rule.spec, state.inputs.storages.get(storage), &mut spec);
     }
     let unique = short_hash(&format!("{} {storage} {}", meta.uid, state.inputs.now), 8);
     let name = format!("{:.40}-{}-{unique}", meta.name, if rule.is_empty() { "drain" } else { "protect" });
@@ -249,10 +250,11 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
 }
 
 /// Passes a rule's options on to one of its operations. Every field is named, so that a new one cannot be forgotten.
-fn apply_options(rule: &CopyRuleSpec, spec: &mut DataMigrateSpec) {
+fn apply_options(rule: &CopyRuleSpec, target: Option<&Storage>, spec: &mut DataMigrateSpec) {
     // The ignored fields decide where and when the rule copies, and not how.
     let CopyRuleSpec {
         server_side,
+        through,
         datasets: _,
         copies: _,
         storages: _,
@@ -262,7 +264,10 @@ fn apply_options(rule: &CopyRuleSpec, spec: &mut DataMigrateSpec) {
         interval: _,
         keep: _,
     } = rule;
-    spec.server_side = *server_side && spec.mode == MigrateMode::Sync;
+    if spec.mode == MigrateMode::Sync {
+        spec.through = through_for(through, target).to_owned();
+        spec.server_side = *server_side && spec.through.is_empty();
+    }
 }
 
 fn task_of<'a>(status: &'a mut DatasetStatus, storage: &str) -> &'a mut CopyTask {

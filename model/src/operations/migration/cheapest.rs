@@ -5,7 +5,7 @@ use std::slice;
 
 use super::context::State;
 use super::order::Peer;
-use super::{external, private_stores};
+use super::{external, private_stores, through};
 use crate::kinds::{DataMigrate, Dataset, Home, MigrateMode, MigrateVerify, Operation as _, OperationPhase, Storage};
 use crate::protocol::desired::Endpoint;
 use crate::routing::pricing::{Prices, Rate};
@@ -47,6 +47,9 @@ pub(super) fn route(
 }
 
 fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &Storage) -> Result<Route, NoRoute> {
+    if let Some(route) = through::chosen(state, prices, sources, target) {
+        return route;
+    }
     if target.metadata.name.is_empty() && state.inputs.operation.target_claim().is_none() {
         return external::route(sources, target, prices.sites.clusters, state.inputs.scope());
     }
@@ -56,6 +59,9 @@ fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &St
 /// Returns `usual` with its rate, unless an agent near the source or the target can copy from the same source for less.
 fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &Storage) -> (Route, Rate) {
     let (source, mut rate) = (usual.source.clone(), prices.rate(&usual, target));
+    if usual.relay.as_ref().is_some_and(|relay| relay.cluster == state.inputs.operation.spec.through) {
+        return (usual, rate);
+    }
     let mut ends = prices.sites.of_source(&source);
     ends.push(prices.sites.of_target(target, &usual.executor));
     let mut best = usual;

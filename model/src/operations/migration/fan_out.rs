@@ -369,6 +369,7 @@ impl Round<'_> {
             keep_foreign: spec.keep_foreign,
             delete_foreign: spec.delete_foreign,
             server_side: spec.server_side,
+            through: route::through_for(&spec.through, storages.get(&self.targets[at].storage)).to_owned(),
             keep_owners: spec.keep_owners,
             no_delete: spec.no_delete,
             bytes_per_second: spec.bytes_per_second.map(|rate| rate.div_ceil(self.targets.len() as u64)),

@@ -172,6 +172,9 @@ struct PricedPass {
 fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, route: &Route, rate: Rate) -> PricedPass {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
     let mut plan = plan(request, route);
+    if !spec.through.is_empty() && plan.through != spec.through {
+        plan.reasons.push(format!("not through {}, since a copy is read in place of the source", spec.through));
+    }
     // An estimate is valid only for the same source and the same agent, because it depends on the agent's journal.
     state.status.passes.estimated &=
         state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));

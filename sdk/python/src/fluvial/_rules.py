@@ -21,6 +21,7 @@ class RuleOptions(TypedDict, total=False):
         interval: The pause between two listings of a source. Default: from 10 s to 10 min, by how often it changes.
         keep: How long earlier versions are kept as restore points. Default: `7d`; `0` keeps none.
         server_side: Have a store copy what its own checksums can prove. Those files get no digests.
+        through: The cluster whose agent reads the sources, and relays them compressed to other clusters' storages.
 
     """
 
@@ -31,6 +32,7 @@ class RuleOptions(TypedDict, total=False):
     interval: str | None
     keep: str | Literal[0] | None
     server_side: bool
+    through: str | None
 
 
 def has_locations(datasets: Choice | Places, options: RuleOptions) -> bool:
@@ -57,6 +59,7 @@ def rule_spec(datasets: Any, copies: int, options: RuleOptions) -> Json:
         interval=options.get("interval"),
         keep=None if (keep := options.get("keep")) is None else str(keep),
         serverSide=options.get("server_side"),
+        through=options.get("through"),
     )
 
 

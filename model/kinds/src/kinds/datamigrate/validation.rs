@@ -137,6 +137,7 @@ impl DataMigrate {
             ("deleteBefore", spec.delete_before),
             ("deleteForeign", spec.delete_foreign),
             ("serverSide", spec.server_side),
+            ("through", !spec.through.is_empty()),
         ] {
             if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
                 errors.push(&at.key(field), "needs mode sync or cutover");
@@ -215,6 +216,19 @@ impl DataMigrate {
         }
         if spec.bytes_per_second.is_some() && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
             errors.push(&at.key("bytesPerSecond"), "must not be set for a verification, or with undo or sourceLost");
+        }
+    }
+
+    pub(super) fn check_through(&self, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        if spec.through.is_empty() {
+            return;
+        }
+        if let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through) {
+            errors.invalid(&at.key("through"), &spec.through, problem);
+        }
+        if spec.server_side || spec.undo || spec.source_lost {
+            errors.push(&at.key("through"), "must not be set with serverSide, undo or sourceLost");
         }
     }
 

@@ -137,3 +137,32 @@ fn a_second_operation_waits_only_for_a_copy_that_will_be_cheaper() {
         assert_eq!(step(&Inputs { peers: &peers, ..world.inputs(None, None) }).assignment.is_some(), starts);
     }
 }
+
+#[test]
+fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
+    let through = |name: &str, owner: &str| {
+        let mut world = clouds("aws");
+        world.clusters.values_mut().for_each(|it| it.status.as_mut().unwrap().address = "agent:7462".into());
+        world.storage("st", json!({ "uri": "gs://bucket/x", "cluster": owner, "cloud": "gcp" }));
+        (world.operation.spec.mode, world.operation.spec.through) = (MigrateMode::Sync, name.into());
+        world
+    };
+    let status = |world: &World| step(&world.inputs(None, None)).status.operation;
+    for owner in ["a", "b"] {
+        let plan = through("a", owner).plan();
+        assert_eq!((&*plan.route, &*plan.through, &*plan.executor, plan.cost), ("relay", "a", "b", Some(0.09)));
+    }
+    assert!(status(&through("c", "b")).message.ends_with("there is no cluster c"));
+
+    let mut alone = through("a", "a");
+    alone.clusters.remove("b");
+    assert!(status(&alone).message.contains("a relay needs two clusters"));
+
+    let mut away = through("a", "b");
+    away.clusters.get_mut("a").unwrap().status.as_mut().unwrap().state = ClusterState::Unreachable;
+    assert_eq!(status(&away).phase, OperationPhase::Pending);
+
+    let mut folder = through("b", "a");
+    folder.dataset.spec.mounts[0].mount_point = "file:///data".into();
+    assert!(status(&folder).message.ends_with("b does not reach file:///data"));
+}

@@ -90,6 +90,7 @@ class AsyncSteps(ABC):
         delete_before: bool = False,
         delete_foreign: bool = False,
         server_side: bool = False,
+        through: str | None = None,
         keep_owners: bool = False,
         cluster: str | None = None,
         take_over: bool = False,
@@ -117,6 +118,7 @@ class AsyncSteps(ABC):
             delete_before: Remove the files that have left the source before copying, to make room.
             delete_foreign: Remove the files that Fluvial did not write from the copy's tables and marked directories.
             server_side: Have the store copy what its own checksums can prove. Those files get no digests.
+            through: The cluster whose agent reads the source, and relays it compressed to the target's agent.
             keep_owners: Keep numeric owners. In a directory or a claim, an administrator must allow it.
             cluster: The cluster that has the claim. Default: that of the Dataset.
             take_over: Overwrite a copy that another fleet has claimed, or that a restored hub has lost track of.
@@ -147,7 +149,7 @@ class AsyncSteps(ABC):
             deleteForeign=delete_foreign,
         )
         spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners, noDelete=no_delete)
-        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit))
+        spec |= compact(bytesPerSecond=bytes_per_second(bwlimit), through=through)
         if follow:
             spec["follow"] = compact(intervalSeconds=interval)
         return self._migration("sync", spec | _classes(storage_class, restore_archived), options)
@@ -188,6 +190,7 @@ class AsyncSteps(ABC):
         delete_before: bool = False,
         delete_foreign: bool = False,
         server_side: bool = False,
+        through: str | None = None,
         undo: bool = False,
         source_lost: bool = False,
         read_source: bool = False,
@@ -212,6 +215,7 @@ class AsyncSteps(ABC):
             delete_before: As for `sync`.
             delete_foreign: As for `sync`.
             server_side: As for `sync`.
+            through: As for `sync`.
             undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
@@ -231,7 +235,7 @@ class AsyncSteps(ABC):
             allowEmpty=allow_empty, keepForeign=keep_foreign, deleteBefore=delete_before, deleteForeign=delete_foreign
         )
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
-        spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost)
+        spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost, through=through)
         spec |= _enabled(relocateTables=relocate_tables, serverSide=server_side)
         spec |= _classes(storage_class, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
