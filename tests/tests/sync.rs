@@ -17,6 +17,7 @@ mod restore_points;
 mod rules;
 mod server_side;
 mod tables;
+mod through;
 mod volumes;
 mod writers;
 

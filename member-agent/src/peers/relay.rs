@@ -35,5 +35,6 @@ pub use backend::RelayBackend;
 pub use claim_target::ClaimTarget;
 pub use connections::Connections;
 pub use exported::ExportedBackend;
+pub(crate) use frames::encoded_size;
 pub use reverse::ReverseConnections;
 pub use serve::{Claims, Relays, StaticExports};

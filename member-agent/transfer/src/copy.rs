@@ -41,6 +41,7 @@ mod restored;
 mod resume;
 mod retained;
 mod reuse;
+mod sample;
 mod server_side;
 mod shared;
 mod spool;

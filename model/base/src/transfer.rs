@@ -265,6 +265,9 @@ pub struct Traffic {
     /// For each source: how many of the bytes read may have a retrieval fee. Empty if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retrieved: Vec<u64>,
+    /// What a relay would send of a sample of the files to write, in per cent of their size, if a sample was taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relayed_percent: Option<u64>,
 }
 
 /// A limit that stops a pass.

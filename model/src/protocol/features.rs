@@ -208,6 +208,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         has_fallback: _,
         probes: _,
         describes_buckets: _,
+        samples: _,
         without_lost: _,
     } = pass;
     let needs = [

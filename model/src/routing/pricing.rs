@@ -80,7 +80,7 @@ impl Prices<'_> {
         }
     }
 
-    fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
+    pub(crate) fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
         let (reader, agent) = (self.reader(route), self.sites.of_agent(&route.executor));
         let (sources, store) = (self.sites.of_source(&route.source), self.sites.of_target(target, &route.executor));
         let mut legs = Vec::new();

@@ -35,6 +35,11 @@ pub(super) fn encode(mut contents: Bytes, accepts_stride: bool) -> Vec<v1::Relay
     frames
 }
 
+/// How many bytes a relay would send for these contents.
+pub(crate) fn encoded_size(contents: Bytes) -> u64 {
+    encode(contents, true).iter().map(|frame| frame.data.len() as u64).sum()
+}
+
 /// Returns `None` for a frame that is damaged or expands to more than a frame holds.
 pub(super) fn decode(frame: v1::RelayFrame) -> Option<Bytes> {
     if !frame.zstd {

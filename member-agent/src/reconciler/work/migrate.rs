@@ -30,6 +30,7 @@ use super::context::ticker;
 use super::failover;
 use super::tasks::CopyTasks;
 use crate::peers::copies::CopyClient;
+use crate::peers::relay;
 use crate::state::journal_backups::Backup;
 use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
@@ -65,6 +66,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         restore,
         server_side,
         keeps_owners,
+        samples,
         number: _,
         assigned: _,
         task: _,
@@ -87,6 +89,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
     job.server_side = server_side;
     job.keeps_owners = keeps_owners;
+    job.sampler = samples.then_some(relay::encoded_size);
 }
 
 /// Advice on what a user can do about a full target. It starts with a separator, to be appended to a message.

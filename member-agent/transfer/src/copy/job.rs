@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{RelativePath, Root, Totals};
@@ -126,6 +127,8 @@ pub struct CopyJob {
     pub reports_failures: bool,
     /// Only plan: nothing is written.
     pub dry_run: bool,
+    /// A dry run reads a sample of the files to write, and measures with this function what a relay would send of it.
+    pub sampler: Option<fn(Bytes) -> u64>,
     /// The job stops before the first byte if its plan would read more than this from the sources.
     pub max_bytes: Option<u64>,
     /// Ask the sources to restore the archived objects that the target lacks. A later run copies them.
@@ -163,6 +166,7 @@ impl CopyJob {
             mode: Mode::Create,
             reports_failures: false,
             dry_run: false,
+            sampler: None,
             max_bytes: None,
             restore: None,
             keep: None,

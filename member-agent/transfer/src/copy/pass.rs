@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use fluvial_base::archive::Restores;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Aspect, Built, Change, File, Item, RelativePath, Root, TreeBuilder, diff, lookup};
-use fluvial_base::transfer::{Changes, Limit};
+use fluvial_base::transfer::{Changes, Limit, Traffic};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -27,7 +27,7 @@ use super::tables::Tables;
 use super::top_modes::TopModes;
 use super::{
     archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, owners, plan, removal,
-    retained, vacuum, verify,
+    retained, sample, vacuum, verify,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
@@ -189,7 +189,8 @@ async fn plan_and_apply(
         let report = shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await?;
         let is_complete = report.is_complete() && job.restore.is_none();
         warn_unless_kept(shared.blocking(move |shared| last_pass::put_back(shared, is_complete)).await);
-        return Ok(CopyReport { traffic: Some(traffic), ..report });
+        let relayed_percent = Box::pin(sample::relayed_percent(shared)).await?;
+        return Ok(CopyReport { traffic: Some(Traffic { relayed_percent, ..traffic }), ..report });
     }
     if let Some(succession) = succession {
         Box::pin(succession.confirm(intent == Intent::Change)).await?;

@@ -2,7 +2,7 @@
 //! limits.
 
 use super::context::{Next, State, failure};
-use super::{buckets, cheapest, external, follow, location_sync, outage, private_stores, readers, rules};
+use super::{buckets, cheapest, external, follow, location_sync, outage, private_stores, readers, rules, through};
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
@@ -79,6 +79,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         pass.dry_run =
             !state.status.passes.estimated && (spec.common.dry_run || is_priced || restores || may_have_fees);
         if pass.dry_run {
+            pass.samples = through::needs_sample(state, &prices, &route, request.target);
             if !spec.common.dry_run {
                 pass.relocation = None;
             }
@@ -187,6 +188,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     }
     prices.add_archived(&mut plan, route, &traffic, spec.restore_archived.is_some());
     prices.add_retrieval(&mut plan, route, &traffic);
+    plan.suggestion = through::suggestion(state, prices, route, request.target, &traffic).unwrap_or_default();
     if estimate.is_some()
         && let Some(estimated) = &state.status.plan
     {
@@ -363,6 +365,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         comparison: None,
         restore: if is_check { None } else { operation.spec.restore_archived },
         describes_buckets: operation.spec.common.dry_run && reads_own_sources,
+        samples: false,
         relocation: if is_check { None } else { relocation_step(state) },
         bytes_per_second: operation.spec.bytes_per_second,
         location: location_sync::pass(operation, request.dataset),

@@ -200,6 +200,9 @@ pub struct Pass {
     /// Report the settings of sources that are whole buckets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub describes_buckets: bool,
+    /// In an estimate: read a sample of the files to write, and report how much of it a relay would send.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub samples: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocation: Option<Relocation>,
     /// The operation's own limit on reading the sources, besides those of Links.

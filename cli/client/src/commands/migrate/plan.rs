@@ -183,9 +183,8 @@ fn details(plan: &MigratePlan) -> String {
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
         text += &line("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes)));
     }
-    if !plan.server_side.is_empty() {
-        text += &line("Note", &plan.server_side);
-    }
+    let notes = [&plan.server_side, &plan.suggestion].into_iter().filter(|note| !note.is_empty());
+    text.extend(notes.map(|note| line("Note", note)));
     text.extend(plan.stays_behind.iter().map(|what| line("Not copied", what)));
     text += &totals(plan);
     text += "Considered:\n";
