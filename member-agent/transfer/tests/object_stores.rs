@@ -163,7 +163,7 @@ fn archive(port: u16, class: &'static str) -> Proxy {
 async fn s3_meets_the_contract() {
     let minio = Minio::start();
     holds(minio.port, |port, prefix| minio.location_at(port, prefix), true).await;
-    let settings = minio.location("").open().unwrap().as_bucket().unwrap().settings().await.unwrap().unwrap();
+    let settings = minio.location("").open().unwrap().as_bucket().unwrap().settings().await;
     assert_eq!(
         (settings.versioning, settings.object_lock, settings.lifecycle_rules),
         (Some(false), Some(false), Some(0))
@@ -190,7 +190,7 @@ async fn azure_meets_the_contract() {
     assert_eq!(backend.read(&path("cold's"), Some(&cold.tag), 0, 1).await.unwrap(), "1");
     let snapshot = format!("http://127.0.0.1:{}/{ACCOUNT}/{CONTAINER}/tiers/hot?comp=snapshot&{token}", azurite.port);
     reqwest::Client::new().put(snapshot).send().await.unwrap().error_for_status().unwrap();
-    let settings = azurite.location("").open().unwrap().as_bucket().unwrap().settings().await.unwrap().unwrap();
+    let settings = azurite.location("").open().unwrap().as_bucket().unwrap().settings().await;
     assert_eq!((settings.old_versions, settings.object_lock, settings.lifecycle_rules), (Some(1), Some(false), None));
     holds(azurite.port, |port, prefix| azurite.location_at(port, prefix), true).await;
 }

@@ -313,7 +313,7 @@ pub struct PassResult {
     /// The first few tables that the pass has checked or relocated, starting with those that have a problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<RelocatedTable>>,
-    /// The URI and settings of each source that is a whole bucket, if they were asked for.
+    /// The URI and settings of each source that is in a bucket, if they were asked for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub buckets: Vec<(String, BucketSettings)>,
     /// The restores of archived objects. They are not sent, because only the agent needs them, to decide whether the

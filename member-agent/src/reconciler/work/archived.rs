@@ -112,10 +112,7 @@ impl CopyTasks {
         let ((_, mounts), mut found) = (self.sources(work, secrets)?, Vec::new());
         for (source, mount) in work.sources.iter().zip(&mounts) {
             if let Some(bucket) = mount.backend.as_bucket() {
-                // If the settings cannot be read, report the defaults. The plan then says that the settings are
-                // unknown.
-                let settings = bucket.settings().await.unwrap_or(Some(BucketSettings::default()));
-                found.extend(settings.map(|settings| (source.uri.to_string(), settings)));
+                found.push((source.uri.to_string(), bucket.settings().await));
             }
         }
         Ok(found)

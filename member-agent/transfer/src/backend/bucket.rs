@@ -36,7 +36,7 @@ pub trait Bucket: Send + Sync {
     /// The size of the objects listed so far whose storage class has a fee for reading.
     fn charged_bytes(&self) -> u64;
 
-    /// The bucket's settings; `None` unless the location is a whole bucket. A setting that the store refuses to show
-    /// stays unknown.
-    async fn settings(&self) -> Result<Option<BucketSettings>, TransferError>;
+    /// The bucket's settings, and the old versions below the prefix. A setting that the store refuses to show stays
+    /// unknown.
+    async fn settings(&self) -> BucketSettings;
 }

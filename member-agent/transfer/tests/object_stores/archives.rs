@@ -110,7 +110,7 @@ fn with_settings(request: &Request) -> Answer {
         "<IsTruncated>{}</IsTruncated><NextKeyMarker>b</NextKeyMarker>",
         request.parameter("key-marker").is_none()
     );
-    match request.query.first().map_or("", |(name, _)| name) {
+    match request.query.iter().find(|(name, _)| name != "prefix").map_or("", |(name, _)| name) {
         "versioning" => ok("<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>"),
         "object-lock" => {
             ok("<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>")
@@ -127,7 +127,7 @@ fn with_settings(request: &Request) -> Answer {
 
 #[tokio::test]
 async fn settings_are_read_or_unknown() {
-    let of = async |location: Location| location.open().unwrap().as_bucket().unwrap().settings().await.unwrap();
+    let of = async |location: Location| location.open().unwrap().as_bucket().unwrap().settings().await;
     let all = BucketSettings {
         versioning: Some(true),
         old_versions: Some(2),
@@ -137,10 +137,10 @@ async fn settings_are_read_or_unknown() {
         lifecycle_rules: Some(1),
     };
     for scheme in ["s3", "oss", "gs"] {
-        assert_eq!(of(bucket(scheme, with_settings)).await, Some(all), "{scheme}");
-        assert_eq!(of(Location { uri: format!("{scheme}://bucket/x"), ..bucket(scheme, with_settings) }).await, None);
+        assert_eq!(of(bucket(scheme, with_settings)).await, all, "{scheme}");
+        assert_eq!(of(Location { uri: format!("{scheme}://bucket/x"), ..bucket(scheme, with_settings) }).await, all);
         for (status, body) in [("403 Forbidden", ""), ("501 Not Implemented", ""), ("200 OK", "<ListBucketResult/>")] {
-            assert_eq!(of(bucket(scheme, move |_| Answer::new(status, body))).await, Some(BucketSettings::default()));
+            assert_eq!(of(bucket(scheme, move |_| Answer::new(status, body))).await, BucketSettings::default());
         }
     }
 }

@@ -197,7 +197,7 @@ pub struct Pass {
     /// Restore archived objects, and go on until they are copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreTier>,
-    /// Report the settings of sources that are whole buckets.
+    /// Report the settings of sources that are in buckets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub describes_buckets: bool,
     /// In an estimate: read a sample of the files to write, and report how much of it a relay would send.

@@ -80,13 +80,10 @@ impl Bucket for Objects {
         self.charged_bytes.load(Ordering::Relaxed)
     }
 
-    async fn settings(&self) -> Result<Option<BucketSettings>, TransferError> {
-        if !self.client.prefix.is_empty() {
-            return Ok(None);
-        }
+    async fn settings(&self) -> BucketSettings {
         let (mut settings, mut token) = (self.service.settings().await, String::new());
         if settings.versioning == Some(false) {
-            return Ok(Some(BucketSettings { old_versions: Some(0), ..settings }));
+            return BucketSettings { old_versions: Some(0), ..settings };
         }
         for _ in 0..COUNTED_PAGES {
             let Ok(page) = self.service.old_versions(&token).await else { break };
@@ -100,6 +97,6 @@ impl Bucket for Objects {
         if settings.old_versions > Some(0) {
             settings.versioning = Some(true);
         }
-        Ok(Some(settings))
+        settings
     }
 }

@@ -246,6 +246,7 @@ impl Service for Azure {
 
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
         let request = self.container("list versions").flag("comp=list").query("include", "snapshots,versions");
+        let request = request.query("prefix", &self.client.prefix);
         let Listing { blobs, next_marker } = request.query("marker", token).xml("EnumerationResults").await?;
         let is_old =
             |it: &&Blob| !it.snapshot.is_empty() || (!it.version_id.is_empty() && it.is_current_version != "true");

@@ -126,7 +126,8 @@ impl Service for Gcs {
     }
 
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
-        let Listing { items, next_page_token } = self.listing("o", "", token).flag("versions=true").json().await?;
+        let Listing { items, next_page_token } =
+            self.listing("o", &self.client.prefix, token).flag("versions=true").json().await?;
         let sizes = items.iter().filter(|item| item.time_deleted.is_some()).filter_map(|item| item.size.parse().ok());
         Ok(key_ranges::Page { objects: sizes.collect(), next: next_page_token.unwrap_or_default() })
     }

@@ -50,7 +50,7 @@ pub struct MigratePlan {
     pub idle_month: Option<IdleMonth>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archived: Option<ArchivedObjects>,
-    /// In a dry run from a whole bucket: what the bucket has that is not copied, such as old object versions.
+    /// In a dry run from a bucket: what the bucket has that is not copied, such as old object versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stays_behind: Vec<String>,
     /// For a sync: a note on how many bytes the store copies by itself and how many go through the agent, or on what

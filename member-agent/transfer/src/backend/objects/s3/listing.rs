@@ -191,7 +191,7 @@ pub(in crate::backend::objects) async fn page(
 pub(super) async fn old_versions(client: &Client, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
     let (key, version) = token.split_once(MARKER).unwrap_or_default();
     let request = client.request("list versions", Method::GET, "").flag("versions&max-keys=1000");
-    let request = request.query("key-marker", key).query("version-id-marker", version);
+    let request = request.query("key-marker", key).query("prefix", &client.prefix).query("version-id-marker", version);
     let Listing { objects, is_truncated, marker, version_marker, .. } = fetch(&request, "ListVersionsResult").await?;
     let next = if is_truncated == Some(true) { format!("{marker}{MARKER}{version_marker}") } else { String::new() };
     Ok(key_ranges::Page { objects: objects.iter().map(|object| object.size).collect(), next })
