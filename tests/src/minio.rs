@@ -8,6 +8,9 @@
 use crate::bed::{bed_bin, free_port};
 use crate::network::Network;
 use crate::wait::wait_for;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest as _, Md5};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::signing::sign;
 use rusty_s3::{Bucket, Credentials, Method, S3Action, UrlStyle};
@@ -203,11 +206,40 @@ impl Minio {
         tags.unwrap_or_else(|e| panic!("reading the tags of `{bucket}/{key}` failed: {e}"))
     }
 
+    /// Creates a bucket or an object with further headers, such as those of Object Lock.
+    #[track_caller]
+    pub fn put_with(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) {
+        let md5 = STANDARD.encode(Md5::digest(body));
+        let mut headers = [headers, &[("content-md5", &md5)]].concat();
+        headers.sort_unstable();
+        let request = self.agent.put(self.signed_url(Method::Put, path, &[], &headers));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        request.send(body).unwrap_or_else(|e| panic!("putting `{path}` failed: {e}"));
+    }
+
+    #[track_caller]
+    pub fn delete(&self, path: &str) {
+        let deleted = self.agent.delete(self.signed_url(Method::Delete, path, &[], &[])).call();
+        deleted.unwrap_or_else(|e| panic!("deleting `{path}` failed: {e}"));
+    }
+
+    /// The values of some headers of an object. A header that is missing is empty.
+    #[track_caller]
+    pub fn headers<const N: usize>(&self, path: &str, names: [&str; N]) -> [String; N] {
+        let response = self.agent.head(self.signed_url(Method::Head, path, &[], &[])).call();
+        let response = response.unwrap_or_else(|e| panic!("asking for `{path}` failed: {e}"));
+        names.map(|name| response.headers().get(name).and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned())
+    }
+
     fn tagging_url(&self, method: Method, bucket: &str, key: &str) -> String {
-        let url = format!("{}/{bucket}/{key}", self.endpoint).parse().expect("the object has a valid URL");
+        self.signed_url(method, &format!("{bucket}/{key}"), &[("tagging", "")], &[])
+    }
+
+    fn signed_url(&self, method: Method, path: &str, query: &[(&str, &str)], headers: &[(&str, &str)]) -> String {
+        let url = format!("{}/{path}", self.endpoint).parse().expect("the object has a valid URL");
         let now = SystemTime::now().try_into().expect("the timestamp is in range");
         let (key, secret, life) = (&self.access_key, &self.secret_key, SIGNATURE_VALID.as_secs());
-        let (query, headers) = (std::iter::once(("tagging", "")), std::iter::empty::<(&str, &str)>());
+        let (query, headers) = (query.iter().copied(), headers.iter().copied());
         sign(&now, method, url, key, secret, None, Self::REGION, life, query, headers).into()
     }
 

@@ -7,6 +7,7 @@ mod deletion;
 mod kept;
 mod live;
 mod loads;
+mod locks;
 mod mishaps;
 mod owners;
 mod ownership;

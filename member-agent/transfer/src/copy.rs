@@ -28,6 +28,7 @@ mod last_pass;
 mod leased;
 mod listings;
 mod live_tables;
+mod locks;
 mod nodes;
 mod obstacles;
 mod owners;

@@ -54,6 +54,9 @@ pub struct Changes {
     /// The part of `bytes` that the store copies by itself, with `serverSide`.
     #[serde(skip_serializing_if = "is_zero")]
     pub server_side: u64,
+    /// The objects that got a retention date or a legal hold, with `keepLocks`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub locked: u64,
     /// In the result of a relay: the bytes that passed between the two agents, including listings.
     #[serde(skip_serializing_if = "is_zero")]
     pub wire_bytes: u64,
@@ -265,6 +268,9 @@ pub struct Traffic {
     /// For each source: how many of the bytes read may have a retrieval fee. Empty if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retrieved: Vec<u64>,
+    /// Whether an S3 source has objects in another storage class than the standard one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_classes: bool,
     /// What a relay would send of a sample of the files to write, in per cent of their size, if a sample was taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relayed_percent: Option<u64>,

@@ -20,6 +20,8 @@ pub const DELETE_FOREIGN: &str = "delete-foreign";
 pub const SERVER_SIDE: &str = "server-side";
 /// The option `keepOwners` of a sync.
 pub const KEEP_OWNERS: &str = "keep-owners";
+/// The option `keepLocks` of a sync.
+pub const KEEP_LOCKS: &str = "keep-locks";
 /// Syncs between locations, and the options `noDelete` and `bytesPerSecond`.
 pub const LOCATION_SYNCS: &str = "location-syncs";
 /// A PersistentVolumeClaim as the target of a sync.
@@ -100,6 +102,7 @@ const SUPPORTED: &[&str] = &[
     DIRECT_WRITES,
     GRANTED_FOLDERS,
     CLAIM_TARGETS,
+    KEEP_LOCKS,
     KEEP_OWNERS,
     KEPT_IMPORTS,
     LOCATION_SYNCS,
@@ -195,6 +198,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         relocation,
         server_side,
         keeps_owners,
+        keeps_locks,
         bytes_per_second,
         location,
         number: _,
@@ -218,6 +222,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (*server_side, SERVER_SIDE),
         (*keeps_owners, KEEP_OWNERS),
+        (*keeps_locks, KEEP_LOCKS),
         (matches!(task, Task::Mirror { rules, .. } if rules.no_delete), LOCATION_SYNCS),
         (bytes_per_second.is_some() || location.is_some(), LOCATION_SYNCS),
         (*imports_kept, KEPT_IMPORTS),

@@ -26,7 +26,7 @@ const HEADINGS: [(&str, &str); 6] = [
     ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
         "Speed, cost and verification",
-        "bwlimit server_side through parallelism max_cost storage_class restore_archived verify allow_stale",
+        "bwlimit server_side through parallelism max_cost storage_class keep_locks restore_archived verify allow_stale",
     ),
     ("The operation", "interval schedule time_zone name priority timeout output"),
 ];
@@ -138,12 +138,16 @@ pub(super) struct MirrorArgs {
     /// Have this cluster's agent read the source, and relay it to the target's agent: compressed, and only the changed chunks.
     #[arg(long, value_name = "CLUSTER", conflicts_with = "server_side")]
     through: Option<String>,
+    /// Between S3 stores, keep storage classes, retention dates and legal holds. Locks are set once the copy is verified.
+    #[arg(long, conflicts_with = "through")]
+    keep_locks: bool,
 }
 
 impl MirrorArgs {
     pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through } = *self;
-        let spec = DataMigrateSpec { through: through.clone().unwrap_or_default(), ..spec };
+        let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through, keep_locks } =
+            *self;
+        let spec = DataMigrateSpec { through: through.clone().unwrap_or_default(), keep_locks, ..spec };
         DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ..spec }
     }
 }

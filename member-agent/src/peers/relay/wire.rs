@@ -123,6 +123,7 @@ pub(super) fn attributes_from_wire(given: v1::RelayAttributes) -> Attributes {
         content_language: given.content_language,
         metadata: given.metadata.into_iter().collect(),
         tags: given.tags.into_iter().collect(),
+        storage_class: None,
         unread: given.unread,
     }
 }

@@ -66,6 +66,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         restore,
         server_side,
         keeps_owners,
+        keeps_locks,
         samples,
         number: _,
         assigned: _,
@@ -89,6 +90,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
     job.server_side = server_side;
     job.keeps_owners = keeps_owners;
+    job.keeps_locks = keeps_locks;
     job.sampler = samples.then_some(relay::encoded_size);
 }
 

@@ -49,6 +49,9 @@ pub struct Attributes {
     pub metadata: BTreeMap<String, String>,
     /// Object tags.
     pub tags: BTreeMap<String, String>,
+    /// The storage class, unless it is the standard one. Only a location that keeps classes reads and writes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_class: Option<String>,
     /// A message about attributes that the source has, or may have, but that could not be read.
     pub unread: Option<String>,
 }

@@ -17,6 +17,7 @@ mod errors;
 mod gcs;
 mod list;
 pub mod live;
+pub(crate) mod locks;
 mod multipart;
 mod names;
 mod open;
@@ -83,6 +84,8 @@ pub struct Objects {
     has_listed_metadata: bool,
     /// The size of the listed objects whose storage class has a fee for reading.
     charged_bytes: AtomicU64,
+    /// Whether a listed object had another storage class than the standard one.
+    has_classes: AtomicBool,
     skipped: SkipLog,
     selector: Selector,
 }

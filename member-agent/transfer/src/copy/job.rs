@@ -113,6 +113,8 @@ pub struct CopyJob {
     pub server_side: bool,
     /// A mirror's entries get the numeric owners of the sources', and its directories and links get their times.
     pub keeps_owners: bool,
+    /// The objects of a complete mirror get the retention dates and legal holds of the sources'. Both ends are in S3.
+    pub keeps_locks: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
     pub is_volume: bool,
     /// A mirror's entries are left alone if the filter for their part of the tree excludes them.
@@ -160,6 +162,7 @@ impl CopyJob {
             rereads_source: false,
             server_side: false,
             keeps_owners: false,
+            keeps_locks: false,
             is_volume: false,
             filters: Vec::new(),
             series: None,

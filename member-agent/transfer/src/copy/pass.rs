@@ -26,8 +26,8 @@ use super::succession::Succession;
 use super::tables::Tables;
 use super::top_modes::TopModes;
 use super::{
-    archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, obstacles, owners, plan, removal,
-    retained, sample, vacuum, verify,
+    archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners, plan,
+    removal, retained, sample, vacuum, verify,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
@@ -168,6 +168,9 @@ async fn plan_and_apply(
     if job.keeps_owners {
         Box::pin(owners::collect(shared)).await?;
     }
+    if job.keeps_locks {
+        Box::pin(locks::check(shared)).await?;
+    }
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     planned.taken_over = planned.taken_over.saturating_sub(Box::pin(foreign::find_equal(shared)).await?);
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
@@ -255,6 +258,10 @@ async fn plan_and_apply(
     };
     let (mut report, verified) = shared.blocking(verify).await?;
     report.restores = restores;
+    if job.keeps_locks && report.is_complete() {
+        report.changes.locked = Box::pin(locks::apply(shared)).await?;
+        report.files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
+    }
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
         Box::pin(check_kept(shared, Some(report.root), &mut report)).await?;
     }
@@ -298,6 +305,7 @@ fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, Transfer
     // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
         && !job.keeps_owners
+        && !job.keeps_locks
         && steps.retained(None)?.is_empty()
         && steps.writes.page(None)?.is_empty()
         && steps.removals(true, None)?.is_empty()

@@ -3,6 +3,7 @@
 use fluvial_base::transfer::{Payload, Traffic};
 
 use super::shared::Shared;
+use crate::backend::objects::Objects;
 use crate::records::listing::Listed;
 
 pub(super) struct Estimate<'a> {
@@ -26,7 +27,8 @@ impl<'a> Estimate<'a> {
         if self.traffic.retrieved.iter().all(|bytes| *bytes == 0) {
             self.traffic.retrieved.clear();
         }
-        self.traffic
+        let mut buckets = self.shared.sources.iter().filter_map(|source| Objects::behind(&*source.backend));
+        Traffic { has_classes: buckets.any(Objects::has_listed_classes), ..self.traffic }
     }
 
     fn in_parts(&self, row: &Listed) -> Payload {

@@ -96,7 +96,7 @@ impl MigrateVerify {
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
 /// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-/// `noDelete`, `bytesPerSecond`, `through`.
+/// `noDelete`, `bytesPerSecond`, `through`, `keepLocks`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -147,6 +147,10 @@ pub struct DataMigrateSpec {
     /// agent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
+    /// With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal hold.
+    /// Locks are set once the whole copy is verified.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_locks: bool,
     /// With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
     /// and links. In a folder or a claim, an administrator must allow this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -459,7 +463,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
-                    storage_class, server_side, through, keep_owners, no_delete, bytes_per_second;
+                    storage_class, server_side, through, keep_locks, keep_owners, no_delete, bytes_per_second;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,

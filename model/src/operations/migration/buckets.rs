@@ -1,21 +1,66 @@
-//! ③⑧ Features that only buckets have: storage classes, and the old object versions and settings that are never copied.
+//! ③⑧ Features that only buckets have: storage classes, locks, and the old object versions and settings that are never
+//! copied.
 
-use crate::archive::BucketSettings;
+use crate::archive::{BucketSettings, CLASS_OF_SOURCE};
 use crate::display::human_bytes;
 use crate::kinds::DataMigrateSpec;
 use crate::protocol::desired::Endpoint;
+use crate::protocol::report::PassResult;
+use crate::routing::route::Route;
+use crate::uri::Uri;
 
-/// Adds the storage class that the operation requests to the target's options. Used for both new and running passes.
-pub(super) fn with_options(spec: &DataMigrateSpec, mut target: Endpoint) -> Endpoint {
-    if !spec.storage_class.is_empty() && target.uri.is_object_store() {
-        target.secrets.remove("storage_class");
-        target.options.insert("storage_class".to_owned(), spec.storage_class.clone());
-    }
-    target
+const CLASS: &str = "storage_class";
+
+const fn keeps_classes(spec: &DataMigrateSpec) -> bool {
+    spec.keep_locks && spec.storage_class.is_empty()
 }
 
-/// Describes, for a plan, the old versions and settings of a bucket that will not be copied.
-pub(super) fn stays_behind(uri: &str, settings: &BucketSettings) -> Vec<String> {
+fn with_class(mut endpoint: Endpoint, class: &str) -> Endpoint {
+    if !class.is_empty() && endpoint.uri.is_object_store() {
+        endpoint.secrets.remove(CLASS);
+        endpoint.options.insert(CLASS.to_owned(), class.to_owned());
+    }
+    endpoint
+}
+
+/// Adds the storage class that the operation requests to the target's options. Used for both new and running passes.
+pub(super) fn with_options(spec: &DataMigrateSpec, target: Endpoint) -> Endpoint {
+    with_class(target, if keeps_classes(spec) { CLASS_OF_SOURCE } else { &spec.storage_class })
+}
+
+/// Like [`with_options`], for the sources.
+pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint]) -> Vec<Endpoint> {
+    let class = if keeps_classes(spec) { CLASS_OF_SOURCE } else { "" };
+    sources.iter().map(|source| with_class(source.clone(), class)).collect()
+}
+
+/// Why `keepLocks` cannot be honoured on a route.
+pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) -> Option<String> {
+    if !spec.keep_locks {
+        return None;
+    }
+    let mut ends = route.source.endpoints.iter().map(|source| &source.uri).chain([target]);
+    let why = match ends.find(|uri| uri.scheme() != "s3") {
+        Some(uri) => format!("{uri} is not in an S3 store"),
+        None if route.source.root.is_some() => "a copy would be read in place of the source".to_owned(),
+        None => format!("only cluster {} reaches the source", route.relay.as_ref()?.cluster),
+    };
+    Some(format!("--keep-locks needs an agent that reaches the source and the target over S3, but {why}"))
+}
+
+/// Describes, for a plan, what the sources of an estimate have that will not be copied.
+pub(super) fn stays_behind(spec: &DataMigrateSpec, estimate: &PassResult) -> Vec<String> {
+    let of_bucket = |(uri, settings): &(String, BucketSettings)| {
+        let object_lock = if spec.keep_locks { Some(false) } else { settings.object_lock };
+        settings_left(uri, &BucketSettings { object_lock, ..*settings })
+    };
+    let has_classes = estimate.traffic.as_ref().is_some_and(|traffic| traffic.has_classes);
+    let classes = (has_classes && !spec.keep_locks && spec.storage_class.is_empty())
+        .then(|| "the storage classes of the objects, which --keep-locks keeps between S3 stores".to_owned());
+    estimate.buckets.iter().flat_map(of_bucket).chain(classes).collect()
+}
+
+fn settings_left(uri: &str, settings: &BucketSettings) -> Vec<String> {
     let BucketSettings { versioning, old_versions, old_version_bytes, more_versions, object_lock, lifecycle_rules } =
         *settings;
     let counted = |count: u64, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
@@ -33,7 +78,7 @@ pub(super) fn stays_behind(uri: &str, settings: &BucketSettings) -> Vec<String> 
         _ => {}
     }
     if object_lock == Some(true) {
-        found.push(format!("the object locks of {uri}: copies have no retention or legal hold"));
+        found.push(format!("the object locks of {uri}: copies have no retention or legal hold, except with --keep-locks between S3 stores"));
     }
     if let Some(count @ 1..) = lifecycle_rules {
         found.push(format!("{} of {uri}", counted(count, "lifecycle rule")));

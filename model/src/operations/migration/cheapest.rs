@@ -163,6 +163,7 @@ pub(super) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate,
             && it.spec.from.dataset.is_some()
             && it.spec.follow.is_none()
             && !own.spec.keep_owners
+            && !own.spec.keep_locks
             && !it.spec.common.dry_run
     };
     let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);

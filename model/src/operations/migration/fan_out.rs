@@ -384,6 +384,7 @@ impl Round<'_> {
             run_after: None,
             // These fields belong to modes that have only one target.
             repair: false,
+            keep_locks: false,
             undo: false,
             source_lost: false,
             allow_left_out: false,

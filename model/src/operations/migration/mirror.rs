@@ -174,6 +174,7 @@ pub(super) fn sources(
     // A scan cannot confirm that the owners in a copy are current, since they are no part of a version.
     // A copy does not show which entries the sources leave out, and a sync between locations must not remove those.
     let needs_sources = inputs.operation.spec.keep_owners
+        || inputs.operation.spec.keep_locks
         || location_sync::applies(inputs.operation)
         || state.known.has_unreadable_files();
     let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));

@@ -27,7 +27,7 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
     let storage = inputs.operation.target().and_then(|name| inputs.storages.get(name));
     MigrateWork {
         relay: inputs.path(work.relay.as_ref(), executor).map(|path| path.relay()),
-        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        sources: buckets::sources_with_options(&inputs.operation.spec, sources.as_ref().unwrap_or(&work.sources)),
         target: buckets::with_options(&inputs.operation.spec, route::refreshed_target(&work.target, storage)),
         ..work.clone()
     }

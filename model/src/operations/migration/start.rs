@@ -135,6 +135,9 @@ fn check_can_start(
     rate: Rate,
 ) -> Result<(), Next> {
     let inputs = state.inputs;
+    if let Some(why) = buckets::lock_refusal(&inputs.operation.spec, route, &request.uri) {
+        return Err(state.fail(Reason::Unsupported, &why));
+    }
     if state.chosen.is_some()
         && let Some(why) = chosen_version::too_old(&route.executor, inputs.clusters)
     {
@@ -269,8 +272,7 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
     }
     state.status.passes.estimated = true;
     if let Some((plan, result)) = state.status.plan.as_mut().zip(report.result.as_ref()) {
-        plan.stays_behind =
-            result.buckets.iter().flat_map(|(uri, settings)| buckets::stays_behind(uri, settings)).collect();
+        plan.stays_behind = buckets::stays_behind(&state.inputs.operation.spec, result);
     }
     state.status.passes.traffic = report.result.as_ref().and_then(|result| result.traffic.clone());
     state.status.changes = report.result.as_ref().map(|result| result.changes);
@@ -288,6 +290,7 @@ pub(super) fn describe(changes: &Changes) -> String {
         (removed, "removed"),
         (compared, "found equal"),
         (unchanged, "unchanged"),
+        (changes.locked, "locked"),
     ];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}, "));
     let inside = match changes.server_side {
@@ -356,6 +359,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
         server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
         keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
+        keeps_locks: operation.spec.keep_locks && matches!(request.task, Task::Mirror { .. }),
         has_fallback: false,
         probes: private_stores::to_probe(state, route, request.target),
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
@@ -381,7 +385,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         operation: operation.metadata.uid.clone(),
         root: route.source.root.clone(),
         relay: route.relay.clone(),
-        sources: route.source.endpoints.clone(),
+        sources: buckets::sources_with_options(&operation.spec, &route.source.endpoints),
         allowance: None,
         shares_target: operation.target().is_none() && request.uri.is_object_store() && request.task == Task::Create,
         target: buckets::with_options(&operation.spec, route::storage_endpoint(request.target, request.uri.clone())),

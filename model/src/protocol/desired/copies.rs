@@ -172,6 +172,9 @@ pub struct Pass {
     /// Keep numeric owners, and the times of directories and links.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_owners: bool,
+    /// Once the copy is verified, give its objects the retention dates and legal holds of the source's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_locks: bool,
     /// The version can be read elsewhere too, so the pass ends if its sources do not answer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_fallback: bool,

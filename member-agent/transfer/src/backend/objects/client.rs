@@ -222,9 +222,13 @@ impl<'a> Request<'a> {
 
     /// Adds the headers that the options ask for on new objects. Only the user's files go into an archive class,
     /// because links, directories, probes and Fluvial's records must stay readable.
-    pub(super) fn creating(mut self, is_file: bool) -> Self {
+    pub(super) fn creating(self, is_file: bool) -> Self {
+        self.creating_in(None, is_file)
+    }
+
+    fn creating_in(mut self, own_class: Option<&str>, is_file: bool) -> Self {
         let Client { options, dialect, prefix, .. } = self.client;
-        if let Some(class) = &options.storage_class
+        if let Some(class) = own_class.filter(|_| options.keeps_classes).or(options.storage_class.as_deref())
             && (!is_archive(class) || (is_file && !own_names::has_prefix(prefix) && !own_names::has_prefix(self.path)))
         {
             self = self.header(dialect.class, class);
@@ -303,7 +307,7 @@ impl<'a> Request<'a> {
     /// again without them.
     pub(super) async fn create(mut self, attributes: &Attributes) -> Result<Creation, TransferError> {
         let (support, is_unsure) = (&self.client.support, AtomicBool::new(false));
-        self = self.creating(attributes.metadata.contains_key(MTIME));
+        self = self.creating_in(attributes.storage_class.as_deref(), attributes.metadata.contains_key(MTIME));
         let described = attributes.to_headers(&support.limits.headers);
         self.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
         let first = self.send_noting(&is_unsure).await;

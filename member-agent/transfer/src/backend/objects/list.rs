@@ -175,6 +175,9 @@ impl Objects {
             let tag = Tag(format!("{}@{}", object.version, object.modified_ns));
             return Ok(Some(Found { path, entry: Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) }, tag }));
         }
+        if object.has_class {
+            self.has_classes.store(true, Ordering::Relaxed);
+        }
         if object.has_retrieval_fee {
             self.charged_bytes.fetch_add(object.size, Ordering::Relaxed);
         }

@@ -86,6 +86,7 @@ impl Objects {
             single: None,
             has_listed_metadata: location.has_listed_metadata()?,
             charged_bytes: AtomicU64::new(0),
+            has_classes: AtomicBool::new(false),
             skipped: SkipLog::default(),
             selector: Selector::of(location)?,
         })

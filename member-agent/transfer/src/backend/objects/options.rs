@@ -4,11 +4,12 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use fluvial_base::archive::CLASS_OF_SOURCE;
 use md5::Md5;
 use sha2::Sha256;
 use url::Url;
 
-use super::dialects::{CustomerKey, Dialect};
+use super::dialects::{CustomerKey, Dialect, S3};
 use crate::TransferError;
 use crate::access::connect::is_loopback;
 use crate::access::location::Location;
@@ -29,6 +30,8 @@ pub(super) struct Options {
     /// The headers with the customer's key for the source of a server-side copy.
     pub(super) source_key: Vec<Header>,
     pub(super) storage_class: Option<String>,
+    /// Whether the class is one of an object's attributes. There is no `storage_class` then.
+    pub(super) keeps_classes: bool,
     /// The project of Google Cloud that pays for the requests.
     pub(super) user_project: Option<String>,
 }
@@ -50,6 +53,8 @@ impl Options {
         let always =
             version.into_iter().chain(always).filter_map(|(name, value)| Some((name.into(), value?))).collect();
         let mut options = Self { always, user_project, storage_class: word("storage_class")?, ..Self::default() };
+        options.keeps_classes =
+            options.storage_class.take_if(|class| class == CLASS_OF_SOURCE && std::ptr::eq(dialect, &S3)).is_some();
         for option in ENCRYPTION {
             let name = format!("x-amz-{}", option.replace('_', "-"));
             options.creating.extend(word(option)?.map(|value| (name.into(), value)));

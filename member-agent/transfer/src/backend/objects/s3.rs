@@ -4,7 +4,7 @@
 
 pub(super) mod copy;
 pub(super) mod listing;
-mod response;
+pub(super) mod response;
 
 use std::sync::Arc;
 

@@ -34,6 +34,8 @@ pub(super) struct Object {
     pub(super) is_restoring: bool,
     /// Whether its storage class has a fee for reading. Only listings say so.
     pub(super) has_retrieval_fee: bool,
+    /// Whether a listing of S3 names another storage class than the standard one.
+    pub(super) has_class: bool,
     pub(super) has_tags: bool,
     /// Whether the object is encrypted with a KMS key or a customer's key, so that its ETag is not the MD5 of its
     /// contents.

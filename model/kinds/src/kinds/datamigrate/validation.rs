@@ -137,6 +137,7 @@ impl DataMigrate {
             ("deleteBefore", spec.delete_before),
             ("deleteForeign", spec.delete_foreign),
             ("serverSide", spec.server_side),
+            ("keepLocks", spec.keep_locks),
             ("through", !spec.through.is_empty()),
         ] {
             if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
@@ -161,6 +162,12 @@ impl DataMigrate {
                 &spec.storage_class,
                 "must be the name of a class, such as STANDARD_IA",
             );
+        }
+        let reads_copies = spec.allow_stale || spec.undo || spec.source_lost || !spec.version.is_empty();
+        if spec.keep_locks && (reads_copies || spec.follow.is_some() || !spec.through.is_empty() || self.fans_out()) {
+            let why =
+                "must not be set with follow, through, allowStale, undo, sourceLost, a version or several targets";
+            errors.push(&at.key("keepLocks"), why);
         }
         if spec.relocate_tables && spec.undo {
             errors.push(&at.key("relocateTables"), "must not be set with undo");

@@ -91,6 +91,7 @@ class AsyncSteps(ABC):
         delete_foreign: bool = False,
         server_side: bool = False,
         through: str | None = None,
+        keep_locks: bool = False,
         keep_owners: bool = False,
         cluster: str | None = None,
         take_over: bool = False,
@@ -119,6 +120,7 @@ class AsyncSteps(ABC):
             delete_foreign: Remove the files that Fluvial did not write from the copy's tables and marked directories.
             server_side: Have the store copy what its own checksums can prove. Those files get no digests.
             through: The cluster whose agent reads the source, and relays it compressed to the target's agent.
+            keep_locks: Between S3 stores, keep storage classes, retention dates and legal holds.
             keep_owners: Keep numeric owners. In a directory or a claim, an administrator must allow it.
             cluster: The cluster that has the claim. Default: that of the Dataset.
             take_over: Overwrite a copy that another fleet has claimed, or that a restored hub has lost track of.
@@ -147,6 +149,7 @@ class AsyncSteps(ABC):
             keepForeign=keep_foreign,
             deleteBefore=delete_before,
             deleteForeign=delete_foreign,
+            keepLocks=keep_locks,
         )
         spec |= _enabled(takeOver=take_over, serverSide=server_side, keepOwners=keep_owners, noDelete=no_delete)
         spec |= compact(bytesPerSecond=bytes_per_second(bwlimit), through=through)
@@ -191,6 +194,7 @@ class AsyncSteps(ABC):
         delete_foreign: bool = False,
         server_side: bool = False,
         through: str | None = None,
+        keep_locks: bool = False,
         undo: bool = False,
         source_lost: bool = False,
         read_source: bool = False,
@@ -216,6 +220,7 @@ class AsyncSteps(ABC):
             delete_foreign: As for `sync`.
             server_side: As for `sync`.
             through: As for `sync`.
+            keep_locks: As for `sync`.
             undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
@@ -236,7 +241,7 @@ class AsyncSteps(ABC):
         )
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
         spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost, through=through)
-        spec |= _enabled(relocateTables=relocate_tables, serverSide=server_side)
+        spec |= _enabled(relocateTables=relocate_tables, serverSide=server_side, keepLocks=keep_locks)
         spec |= _classes(storage_class, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)
 

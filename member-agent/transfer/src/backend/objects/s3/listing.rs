@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use quick_xml::escape::unescape;
 use quick_xml::events::Event;
 
-use super::response::{RESTORED, TIERING};
+use super::response::{RESTORED, STANDARD, TIERING};
 use crate::TransferError;
 use crate::backend::key_ranges::{self, KeyRange};
 use crate::backend::objects::client::{Client, Request};
@@ -76,6 +76,7 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
         }
         let literal = raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
         let text = literal.map(Cow::Borrowed).or_else(|| unescape(raw).ok())?;
+        object.has_class |= name == "StorageClass" && !text.eq_ignore_ascii_case(STANDARD);
         match name {
             "Key" => object.key = text.into_owned(),
             "Prefix" if object.is_directory => object.key = text.into_owned(),

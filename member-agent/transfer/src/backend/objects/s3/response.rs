@@ -1,10 +1,13 @@
 //! What the responses of S3 and OSS say about an object.
 
+use crate::backend::Attributes;
 use crate::backend::exchange::{Reply, element, unescaped};
 use crate::backend::objects::checksum::{CRC_HEADER, parse_crc};
 use crate::backend::objects::client::Client;
+use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{Created, Object, unquoted};
 
+pub(super) const STANDARD: &str = "STANDARD";
 /// The storage class whose objects may or may not be archived.
 pub(super) const TIERING: &str = "INTELLIGENT_TIERING";
 /// The text in the restore header of an object whose restore has finished.
@@ -18,12 +21,19 @@ fn crc_of(client: &Client, reply: &Reply) -> Option<u64> {
     }
 }
 
+/// An object's storage class, unless it is the standard one.
+pub(in crate::backend::objects) fn class_of(reply: &Reply) -> Option<String> {
+    reply.header(S3.class).filter(|class| *class != STANDARD).map(str::to_owned)
+}
+
 pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
     let header = |name: &str| reply.header(&format!("{}{name}", client.dialect.vendor));
     let (object, restore) = (Object::from_headers(key, reply, client.dialect), header("restore"));
     let archive = reply.header("x-amz-archive-status").map(str::to_owned).or(object.archive);
     let is_restored = restore.is_some_and(|state| state.contains(RESTORED));
+    let storage_class = class_of(reply).filter(|_| client.options.keeps_classes);
     Object {
+        attributes: Attributes { storage_class, ..object.attributes },
         crc: crc_of(client, reply),
         has_tags: header("tagging-count").is_some_and(|count| count != "0"),
         has_opaque_etag: header("server-side-encryption").is_some_and(|kind| kind.contains("kms"))
