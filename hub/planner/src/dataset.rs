@@ -9,7 +9,8 @@ use fluvial_model::copies::overlaps::Registry;
 use fluvial_model::datasets::dataset_controller::{self, Inputs, JobInput, Plan};
 use fluvial_model::engines;
 use fluvial_model::kinds::{
-    CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Home, Placement,
+    CacheLocation, DataProcess, Dataset, DatasetMount, DatasetMountStatus, DatasetStatus, Home, Operation as _,
+    OperationPhase, Placement,
 };
 use fluvial_model::meta::{Condition, OwnerReference};
 use fluvial_model::protocol::desired::Work;
@@ -264,6 +265,7 @@ pub(super) fn decide(
     });
     let active = running.iter().filter(|m| dataset_controller::hold::is_active(m));
     let active: Vec<&str> = active.map(|m| m.metadata.uid.as_str()).collect();
+    let paused = running.iter().filter(|m| m.phase() == OperationPhase::Paused);
     let mounts: Vec<&DatasetMount> = informer.mounts_of(name).map(|at| &at.value).collect();
     dataset_controller::plan(&Inputs {
         dataset,
@@ -275,6 +277,7 @@ pub(super) fn decide(
         syncs: &syncs,
         followers: &running.iter().copied().filter(|it| it.follows()).collect::<Vec<_>>(),
         active: &active,
+        paused: &paused.map(|m| m.metadata.uid.as_str()).collect::<Vec<_>>(),
         mounts: &mounts,
         jobs: &job_inputs(informer, name, dataset),
         runtimes: &informer.runtimes.of(name).map(|cached| &cached.runtime).collect::<Vec<_>>(),

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Root, Totals, diff, lookup};
+use fluvial_base::transfer::LARGE_LISTING;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
@@ -88,7 +89,8 @@ fn generation_name(generation: i64) -> String {
 #[allow(clippy::large_enum_variant, reason = "a scan returns one, and nobody collects them")]
 pub enum Scanned {
     Complete(Scan),
-    /// The totals of a listing that lacks the metadata of its objects.
+    /// The totals of a listing that lacks the metadata of its objects. From [`LARGE_LISTING`] files on, they are only those
+    /// of its beginning.
     Listed(Totals),
 }
 
@@ -131,7 +133,7 @@ pub fn scan<'a>(
 }
 
 /// Like [`scan()`]. If `leaves_objects` is set, a sync will read the objects anyway, so the scan returns only the
-/// totals instead of requesting each object's metadata.
+/// totals instead of requesting each object's metadata, and does not finish a large listing.
 ///
 /// # Errors
 /// As [`scan()`].
@@ -163,7 +165,14 @@ async fn run(
         return Ok(Scanned::Complete(scan));
     }
     let file = scratch.path().join("listed");
-    let listed = scanner.lookups.observe(Step::Source, Listing::to_scan(&file, mounts)).await?;
+    let most = leaves_objects.then_some(LARGE_LISTING);
+    let listed = match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, most)).await? {
+        ControlFlow::Continue(listed) => listed,
+        // A store may have listed some objects twice, which leaves fewer rows.
+        ControlFlow::Break(totals) => {
+            return Ok(Scanned::Listed(Totals { files: totals.files.max(LARGE_LISTING), ..totals }));
+        }
+    };
     if leaves_objects && mounts.iter().any(asks) {
         let listed = listed.clone();
         if let Some(totals) = blocking(move || totals_if_undescribed(&listed)).await? {

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const DEFAULT_STREAMS: u32 = 16;
 /// The default size of a part of a file.
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
+/// From this many files on, a listing takes long enough that nothing should wait for it or repeat it needlessly.
+pub const LARGE_LISTING: u64 = 50_000;
 /// Stands for "no limit" on a number of files. It is the largest integer that all JSON readers represent exactly.
 pub const UNLIMITED: u64 = (1 << 53) - 1;
 

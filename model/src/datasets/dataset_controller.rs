@@ -70,7 +70,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
         crate::copies::cutover::end(&mut next.status);
     }
     next.status.write_hold.take_if(|hold| !inputs.active.contains(&hold.operation.as_str()));
-    next.status.first_sync.take_if(|sync| !inputs.active.contains(&sync.as_str()));
+    next.status.first_sync.take_if(|sync| !first_sync::is_under_way(inputs, sync));
     rescan::forget_future_times(&mut next.status, inputs.now);
     versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);

@@ -9,6 +9,7 @@ pub(crate) mod scope;
 pub mod tables;
 pub(crate) mod version;
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -235,9 +236,21 @@ impl Listing {
     /// Like [`Listing::of_sources`], but also takes any metadata that the stores include in their listings. A row with
     /// such metadata has its revision as its tag.
     pub(crate) async fn to_scan(file: &Path, mounts: &[OpenMount]) -> Result<Self, TransferError> {
+        let listing = Self::to_scan_up_to(file, mounts, None).await?;
+        Ok(listing.continue_value().expect("a listing without a limit does not break off"))
+    }
+
+    /// Like [`Self::to_scan`], but breaks off with the totals so far if a mount has `most` files or more.
+    pub(crate) async fn to_scan_up_to(
+        file: &Path,
+        mounts: &[OpenMount],
+        most: Option<u64>,
+    ) -> Result<ControlFlow<Totals, Self>, TransferError> {
         let listing = Self { takes_metadata: true, ..Self::create(file)? };
-        Box::pin(listing.receive_all(mounts, None)).await?;
-        blocking(move || listing.make_tree().map(|()| listing)).await
+        if Box::pin(listing.receive_some(mounts, None, most)).await?.is_break() {
+            return listing.sums().map(ControlFlow::Break);
+        }
+        blocking(move || listing.make_tree().map(|()| ControlFlow::Continue(listing))).await
     }
 
     fn list<'a>(
@@ -293,6 +306,15 @@ impl Listing {
     }
 
     async fn receive_all(&self, mounts: &[OpenMount], detail: Option<Detail>) -> Result<(), TransferError> {
+        self.receive_some(mounts, detail, None).await.map(drop)
+    }
+
+    async fn receive_some(
+        &self,
+        mounts: &[OpenMount],
+        detail: Option<Detail>,
+        most: Option<u64>,
+    ) -> Result<ControlFlow<()>, TransferError> {
         for (number, mount) in mounts.iter().enumerate() {
             if !mount.path.is_root() {
                 let mode = mount.backend.directory_mode(&RelativePath::root()).await?.unwrap_or(DIRECTORY_MODE);
@@ -307,25 +329,33 @@ impl Listing {
                 }
                 _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
             };
-            futures::try_join!(list, self.receive(mount, number, receiver))?;
+            if futures::try_join!(list, self.receive(mount, number, receiver, most))?.1.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
-    /// Stores what a mount's backend lists.
+    /// Stores what a mount's backend lists, and breaks off once that is `most` files.
     async fn receive(
         &self,
         mount: &OpenMount,
         number: usize,
         mut found: mpsc::Receiver<Found>,
-    ) -> Result<(), TransferError> {
+        most: Option<u64>,
+    ) -> Result<ControlFlow<()>, TransferError> {
         let mut batch = Vec::new();
+        let mut files = 0;
         while found.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
             if batch.len() >= PAGE {
+                files += batch.iter().filter(|found| !found.entry.is_directory()).count() as u64;
                 self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
+                if most.is_some_and(|most| files >= most) {
+                    return Ok(ControlFlow::Break(()));
+                }
             }
         }
-        self.clone().store(mount, number, batch).await
+        self.clone().store(mount, number, batch).await.map(ControlFlow::Continue)
     }
 
     /// Stores a batch of entries, and what the backend has skipped so far.

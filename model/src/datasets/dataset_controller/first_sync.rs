@@ -4,6 +4,9 @@
 //! another to read it. So while a sync, and nothing else, waits for the first version, the scan only lists the bucket.
 //! The sync starts from that listing, and its pass counts as the scan. If the pass fails, or something else needs a
 //! version meanwhile, the scan continues with the objects that were not copied yet.
+//!
+//! The scan of a large bucket stops after [`LARGE_LISTING`] objects, so that the sync can copy while it lists. Until that
+//! sync has ended, the dataset's totals are only a lower bound.
 
 use jiff::Timestamp;
 
@@ -14,6 +17,19 @@ use crate::kinds::{Dataset, DatasetStatus};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::protocol::report::{ScanReport, Totals};
 use crate::registration;
+use crate::transfer::LARGE_LISTING;
+
+/// Whether the first scan has left a large listing to a sync, so that the dataset's size is not known.
+pub(crate) fn has_stopped_early(dataset: &Dataset) -> bool {
+    rescan::reading_metadata_since(dataset).is_some()
+        && dataset.status.as_ref().is_some_and(|it| it.files >= LARGE_LISTING)
+}
+
+/// Whether the sync with this uid still keeps the scan from reading the objects. During a pause, that is worthwhile only
+/// for a large bucket.
+pub(super) fn is_under_way(inputs: &Inputs<'_>, sync: &str) -> bool {
+    inputs.active.contains(&sync) || (inputs.paused.contains(&sync) && has_stopped_early(inputs.dataset))
+}
 
 /// Whether the scan should only list the objects, and leave reading their metadata to a sync.
 pub(super) fn leaves_objects(inputs: &Inputs<'_>, status: &DatasetStatus) -> bool {
@@ -38,7 +54,8 @@ pub(super) fn record_listing(
         // The condition is removed first, so that its transition time becomes the time of this listing.
         status.conditions.retain(|condition| condition.kind != scanned::CONDITION);
     }
-    let message = format!("{cluster} has listed {} objects, whose modes and times are being read", totals.files);
+    let more = if totals.files >= LARGE_LISTING { " or more" } else { "" };
+    let message = format!("{cluster} has listed {}{more} objects, whose modes and times are being read", totals.files);
     condition(inputs, status, scanned::CONDITION, ConditionStatus::False, scanned::READING_METADATA, &message);
     (status.files, status.total_bytes, status.top_mode) = (totals.files, totals.bytes, report.top_mode);
     status.source_cluster = Some(cluster);

@@ -257,6 +257,7 @@ mod tests {
             syncs: &[],
             followers: &[],
             active: &[],
+            paused: &[],
             registry: Box::leak(Box::default()),
         });
         dataset.status.insert(next.status).engines.iter().map(|engine| engine.cluster.clone()).collect()
@@ -286,6 +287,7 @@ mod tests {
                 syncs: &[],
                 followers: &[],
                 active: &[],
+                paused: &[],
                 registry: Box::leak(Box::default()),
             });
             let mount = &assigned(&next, "a").unwrap().0.mounts[0];

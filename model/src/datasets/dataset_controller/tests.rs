@@ -102,6 +102,7 @@ impl World {
             syncs: &[],
             followers: &[],
             active: &[],
+            paused: &[],
             registry: &self.registry,
         })
     }

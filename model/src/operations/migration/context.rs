@@ -164,7 +164,9 @@ impl<'a> State<'a> {
     fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
         let DataMigrate { metadata, spec, .. } = self.inputs.operation;
         self.known.first_sync.take_if(|sync| *sync == metadata.uid);
-        let reads_sources = self.awaits_listing || work.is_some_and(|work| work.root.is_none());
+        // The sync of a large bucket may also be waiting for a Link's window, or for its agent.
+        let will_list = self.size_is_unknown() && !self.status.operation.phase.is_final() && spec.version.is_empty();
+        let reads_sources = self.awaits_listing || will_list || work.is_some_and(|work| work.root.is_none());
         let is_in_buckets =
             |dataset: &Dataset| route::mount_endpoints(dataset).iter().all(|it| it.uri.is_object_store());
         if self.known.root.is_none()
@@ -177,6 +179,11 @@ impl<'a> State<'a> {
         {
             self.known.first_sync.get_or_insert_with(|| metadata.uid.clone());
         }
+    }
+
+    /// Whether [`Self::total_bytes`] and [`Self::total_files`] are only those of the beginning of a listing.
+    pub(super) fn size_is_unknown(&self) -> bool {
+        self.inputs.dataset.is_some_and(first_sync::has_stopped_early)
     }
 
     /// The size of the version that is to be copied.

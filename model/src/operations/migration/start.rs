@@ -76,8 +76,9 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
         let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
         let restores = spec.restore_archived.is_some();
-        pass.dry_run =
-            !state.status.passes.estimated && (spec.common.dry_run || is_priced || restores || may_have_fees);
+        let may_not_fit = state.size_is_unknown() && request.target.spec.capacity_bytes.is_some();
+        pass.dry_run = !state.status.passes.estimated
+            && (spec.common.dry_run || is_priced || restores || may_have_fees || may_not_fit);
         if pass.dry_run {
             pass.samples = through::needs_sample(state, &prices, &route, request.target);
             if !spec.common.dry_run {
@@ -309,7 +310,9 @@ pub(super) fn describe(changes: &Changes) -> String {
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {
     let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string());
     let used = target.allocated_bytes().saturating_sub(own.map_or(0, |home| home.bytes));
-    let (available, needed) = (target.spec.capacity_bytes?.saturating_sub(used), state.total_bytes());
+    let available = target.spec.capacity_bytes?.saturating_sub(used);
+    let estimate = state.status.changes.filter(|_| state.status.passes.estimated && state.size_is_unknown());
+    let needed = state.total_bytes().max(estimate.map_or(0, |changes| changes.bytes));
     (available < needed).then(|| {
         format!("Storage {} has room for {available} bytes, but the dataset has {needed}", target.metadata.name)
     })
@@ -416,6 +419,9 @@ fn measure(
     };
     if estimate.is_none() && state.known.homes.iter().any(|home| home.is_in(request.target)) {
         plan.reasons.push(UPPER_BOUND.to_owned());
+    }
+    if estimate.is_none() && state.size_is_unknown() {
+        plan.reasons.push("at least: the source is still being listed".to_owned());
     }
     let spec = &state.inputs.operation.spec;
     let traffic = estimate.and(state.status.passes.traffic.clone()).unwrap_or_else(|| {

@@ -195,6 +195,7 @@ impl Filler {
                 syncs: &[],
                 followers: &[],
                 active: &[],
+                paused: &[],
                 registry: &Default::default(),
             });
             let missing: Vec<_> =

@@ -153,6 +153,7 @@ impl Filler {
                 syncs: &[],
                 followers: &[],
                 active: &[],
+                paused: &[],
                 mounts: &[],
                 jobs: &[],
                 runtimes: &[],

@@ -94,7 +94,7 @@ impl Listing {
             let below: Vec<&str> = prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&top)).collect();
             let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
             let list = mount.backend.list_prefixes(&below, sender);
-            if !futures::try_join!(list, listing.receive(mount, number, receiver))?.0 {
+            if !futures::try_join!(list, listing.receive(mount, number, receiver, None))?.0 {
                 return Ok(None);
             }
         }

@@ -93,3 +93,25 @@ fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
         assert_eq!(run.wait(0), expected);
     }
 }
+
+#[test]
+fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
+    let listed = |capacity_bytes| {
+        let mut run = Run::new(MigrateMode::Sync);
+        run.world.dataset.spec.mounts[0].mount_point = "s3://source/d".into();
+        run.world.storages.get_mut("st").unwrap().spec.capacity_bytes = capacity_bytes;
+        run.answer_scan("False");
+        let known = run.known();
+        (known.root, known.observed_generation, known.files) = (None, 0, crate::transfer::LARGE_LISTING);
+        known.conditions[0].reason = scanned::READING_METADATA.into();
+        known.conditions[0].observed_generation = 1;
+        run.step(None);
+        run
+    };
+    assert!(listed(None).work().updates_mirror());
+    for (bytes, expected) in [(1 << 30, OperationPhase::Executing), (2 << 30, OperationPhase::Failed)] {
+        let mut run = listed(Some(1 << 30));
+        assert!(run.work().is_dry_run());
+        assert_eq!(run.step(Some(passed("", Changes { added: 1_000_000, bytes, ..Changes::default() }))).0, expected);
+    }
+}
