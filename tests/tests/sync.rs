@@ -5,6 +5,7 @@ mod archived;
 mod cutover;
 mod deletion;
 mod kept;
+mod large_buckets;
 mod live;
 mod loads;
 mod locks;

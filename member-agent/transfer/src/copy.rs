@@ -2,7 +2,7 @@
 //!
 //! A [`pass`] lists the source once and the target, [`plan`]s the difference, applies it, and checks the target against the
 //! journal. What reaches the source after the listing belongs to the next pass. New copies, mirrors and checks differ only
-//! in their [`Mode`].
+//! in their [`Mode`]. The first pass over a large bucket copies most files beforehand, [`while_listing`] them.
 //!
 //! Memory: in-flight data is at most [`CopyJob::memory`], plus one buffer per local read-back. Every source read
 //! and read-back is admitted by [`crate::flow`]. Listings and the journal are on disk, paged
@@ -54,6 +54,7 @@ mod top_modes;
 mod traffic;
 mod vacuum;
 mod verify;
+mod while_listing;
 mod worker;
 
 use std::sync::Arc;

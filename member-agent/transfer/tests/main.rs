@@ -32,3 +32,4 @@ mod store_features;
 mod support;
 mod tables;
 mod uploads;
+mod while_listing;

@@ -67,6 +67,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         server_side,
         keeps_owners,
         keeps_locks,
+        copies_while_listing,
         samples,
         number: _,
         assigned: _,
@@ -91,6 +92,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     job.server_side = server_side;
     job.keeps_owners = keeps_owners;
     job.keeps_locks = keeps_locks;
+    job.copies_while_listing = copies_while_listing;
     job.sampler = samples.then_some(relay::encoded_size);
 }
 

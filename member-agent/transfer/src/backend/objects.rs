@@ -22,6 +22,7 @@ mod multipart;
 mod names;
 mod open;
 mod options;
+pub(crate) mod ordered;
 mod proven;
 mod resource;
 mod route;

@@ -27,8 +27,6 @@ use crate::flow::{Load, Slot, Step};
 use crate::hashing::chunks::{STEP, average_size, read_chunks};
 use crate::records::listing::Listed;
 
-/// How many files of a pass may have a [`Delta`] at the same time.
-pub(super) const DELTAS: usize = 16;
 /// A smaller file is not worth the additional round trip.
 const SMALLEST_FILE: u64 = 4 << 20;
 /// A file is cut in up to this many segments at once. Each boundary costs a few chunks.

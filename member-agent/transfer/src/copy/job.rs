@@ -115,6 +115,8 @@ pub struct CopyJob {
     pub keeps_owners: bool,
     /// The objects of a complete mirror get the retention dates and legal holds of the sources'. Both ends are in S3.
     pub keeps_locks: bool,
+    /// The first pass of a mirror copies the objects of a bucket while it lists them, if nothing forbids that.
+    pub copies_while_listing: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
     pub is_volume: bool,
     /// A mirror's entries are left alone if the filter for their part of the tree excludes them.
@@ -163,6 +165,7 @@ impl CopyJob {
             server_side: false,
             keeps_owners: false,
             keeps_locks: false,
+            copies_while_listing: false,
             is_volume: false,
             filters: Vec::new(),
             series: None,

@@ -14,7 +14,7 @@ pub(super) fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf
 
 /// Removes the listings of a job; they are recreated when needed.
 pub(super) fn remove_listings(journal: &Journal, job: &str) {
-    for which in ["source", "version", "target", "before", "after", "steps", "again", "second", "third"] {
+    for which in ["source", "version", "target", "before", "after", "steps", "again", "second", "third", "early"] {
         // Best effort: missing or leftover files are harmless.
         let _ = std::fs::remove_file(listing_file(journal, job, which));
     }

@@ -1,46 +1,41 @@
 //! One pass: list both ends, plan, check the limits, write, remove, verify and commit.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock};
 
 use fluvial_base::archive::Restores;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Aspect, Built, Change, File, Item, RelativePath, Root, TreeBuilder, diff, lookup};
 use fluvial_base::transfer::{Changes, Limit, Traffic};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
 use super::commits::{self, Commits};
-use super::delta::DELTAS;
 use super::file::{record_intents, spawn_copies};
 use super::job::{CopyContext, CopyJob, CopyReport, Mode, Verify};
 use super::listings::{listing_file, remove_listings};
 use super::progress::{Meter, Phase};
-use super::record::recorder;
-use super::shared::{Previous, Shared, settle};
-use super::spool::{Spool, clear_spool};
-use super::steps::Steps;
+use super::shared::{Listings, Run, Shared, settle};
+use super::spool::clear_spool;
 use super::succession::Succession;
 use super::tables::Tables;
 use super::top_modes::TopModes;
 use super::{
     archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners, plan,
-    removal, retained, sample, vacuum, verify,
+    removal, retained, sample, vacuum, verify, while_listing,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
 use crate::error::NAMED_PATHS;
-use crate::flow::{End, Flow, Step};
+use crate::flow::Step;
 use crate::gate::{Gate, Intent, Permit};
-use crate::kept::Keeper;
-use crate::records::journal::{Journal, Stage};
+use crate::records::journal::Stage;
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::version::lacks_digests;
 use crate::records::listing::{Listing, OpenMount, built};
 use crate::records::table_formats::ICEBERG;
-use crate::{Access, Location, TransferError};
+use crate::{Access, TransferError};
 
 pub(super) async fn run(
     mut job: CopyJob,
@@ -56,10 +51,12 @@ pub(super) async fn run(
     if let Some(succession) = &succession {
         Box::pin(succession.inherit(&mut job, &ctx.blocks)).await?;
     }
+    let run = Run { job, ctx, sources, target, buffered };
+    let early = Box::pin(while_listing::copy(&run, &gate, succession.as_deref_mut())).await?;
+    let Run { job, ctx, sources, target, .. } = &run;
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    let source = sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
-    let flow = Flow::new(job.limits(), source, End::of(&*target));
+    let flow = run.flow();
     let taken = (job.clone(), ctx.clone(), sources.clone());
     let last = blocking(move || last_pass::take(&taken.0, &taken.1, &taken.2)).await?;
     let (known, known_at_target) = last.as_ref().map(|last| (last.source.clone(), last.target.clone())).unzip();
@@ -67,23 +64,23 @@ pub(super) async fn run(
         if nothing_there {
             Listing::create(&file("target"))
         } else {
-            ends::list_target(&target, file("before"), known_at_target).await
+            ends::list_target(target, file("before"), known_at_target).await
         }
     };
     let listings = async {
-        if let Some(listings) = Box::pin(ends::list_changes(&job, &ctx, &sources, &target, last.as_ref())).await? {
+        if let Some(listings) = Box::pin(ends::list_changes(job, ctx, sources, target, last.as_ref())).await? {
             return Ok((listings, true));
         }
         tokio::try_join!(
-            flow.observe(Step::Source, Box::pin(ends::list_source(&job, &ctx, &sources, "source", known))),
+            flow.observe(Step::Source, Box::pin(ends::list_source(job, ctx, sources, "source", known))),
             flow.observe(Step::Target, Box::pin(at_target)),
         )
         .map(|listings| (listings, false))
     };
     let (((listing, at_target), is_kept), top_modes) =
-        tokio::try_join!(listings, async { Ok(TopModes::ask_early(&job, &sources, &*target, &flow).await) })?;
+        tokio::try_join!(listings, async { Ok(TopModes::ask_early(job, sources, &**target, &flow).await) })?;
     let (tables, at_target) =
-        Box::pin(live_tables::settle(&job, &ctx, (&sources, &listing), (&target, at_target), is_kept)).await?;
+        Box::pin(live_tables::settle(job, ctx, (sources, &listing), (target, at_target), is_kept)).await?;
     let totals = listing.sums()?;
     meter.start(totals);
     if ctx.max_size.is_some_and(|max| totals.bytes > max) {
@@ -99,36 +96,12 @@ pub(super) async fn run(
         Tables::default()
     };
 
-    let synced = (!job.is_read_only()).then(|| target.clone());
-    let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced, flow.clone());
-    let shared = Arc::new(Shared {
-        steps: Steps::create(&file("steps"))?,
-        keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
-        previous: previous(&job, &ctx.journal)?,
-        streams: Arc::new(Semaphore::new(flow.most_parts)),
-        flow,
-        top_modes,
-        last_pass: last.map(|last| last.manifests),
-        deltas: Arc::new(Semaphore::new(DELTAS)),
-        tally: Mutex::default(),
-        spool: Spool::open(&ctx.journal, &job.id, source != End::Local),
-        journal: ctx.journal,
-        blocks: ctx.blocks,
-        cluster: ctx.cluster,
-        pool: OnceLock::new(),
-        shows_tags: tokio::sync::OnceCell::new(),
-        restored: ctx.restored,
-        job,
-        sources,
-        target,
-        recorder,
-        meter,
-        buffered,
-        listing,
-        at_target,
-        tables,
-        source_tables,
-    });
+    if let Some(early) = &early {
+        listing.add_report_of(&early.report)?;
+    }
+    let last_pass = last.map(|last| last.manifests);
+    let listings = Listings { source: listing, target: at_target, last_pass, tables, source_tables, top_modes };
+    let (shared, record) = Shared::new(run, flow, meter, listings)?;
     // The recorder's loop ends only with an error. That error is the cause of any other, so it takes priority.
     let report = tokio::select! {
         biased;
@@ -148,15 +121,9 @@ pub(super) async fn run(
         }
         _ => {}
     }
-    report.map_err(|error| archived::with_advice(&shared, error))
-}
-
-/// The last complete copy of the job's series. A job that works in place uses it only if that copy is the job's own
-/// target.
-fn previous(job: &CopyJob, journal: &Journal) -> Result<Option<Previous>, TransferError> {
-    let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
-    let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
-    last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? })).transpose()
+    let mut report = report.map_err(|error| archived::with_advice(&shared, error))?;
+    early.iter().for_each(|early| early.add_to(&mut report));
+    Ok(report)
 }
 
 async fn plan_and_apply(

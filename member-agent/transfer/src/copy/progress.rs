@@ -1,6 +1,6 @@
 //! Copy progress: counters updated by the streams, and the transfer rate.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fluvial_base::manifest::Totals;
@@ -71,6 +71,8 @@ pub(super) struct Meter {
     pub(super) unchanged: AtomicU64,
     /// The size of the whole files that this run has written, including the chunks that a relay did not send.
     pub(super) written: AtomicU64,
+    /// Whether the totals are still growing, so that no time can be estimated.
+    is_listing: AtomicBool,
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
 }
 
@@ -86,6 +88,7 @@ impl Meter {
             server_side: AtomicU64::new(0),
             unchanged: AtomicU64::new(0),
             written: AtomicU64::new(0),
+            is_listing: AtomicBool::new(false),
             sample: Mutex::new(None),
         }
     }
@@ -119,6 +122,12 @@ impl Meter {
             (progress.files_done, progress.files_total) = (0, totals.files);
             (progress.bytes_done, progress.bytes_total) = (0, totals.bytes);
         });
+    }
+
+    /// Shows the totals of a listing whose files are being copied already.
+    pub(super) fn listed(&self, totals: Totals, has_ended: bool) {
+        self.is_listing.store(!has_ended, Ordering::Relaxed);
+        self.sender.send_modify(|progress| (progress.files_total, progress.bytes_total) = (totals.files, totals.bytes));
     }
 
     pub(super) fn reused(&self, files: u64, bytes: u64) {
@@ -163,7 +172,8 @@ impl Meter {
                 let old = progress.bytes_per_second;
                 progress.bytes_per_second = if old > 0.0 { old + (rate - old) * weight } else { rate };
                 let left = progress.bytes_total.saturating_sub(progress.bytes_done) as f64;
-                progress.eta_seconds = (progress.bytes_per_second > 1.0).then(|| left / progress.bytes_per_second);
+                let is_known = progress.bytes_per_second > 1.0 && !self.is_listing.load(Ordering::Relaxed);
+                progress.eta_seconds = is_known.then(|| left / progress.bytes_per_second);
             }
         });
     }

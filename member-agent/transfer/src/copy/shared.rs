@@ -12,10 +12,11 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
-use super::job::{CopyJob, Verify};
+use super::job::{CopyContext, CopyJob, Verify};
+use super::listings::listing_file;
 use super::nodes::{Cluster, Pool};
 use super::progress::Meter;
-use super::record::Recorder;
+use super::record::{Recorder, recorder};
 use super::restored::Restored;
 use super::spool::Spool;
 use super::steps::Steps;
@@ -24,14 +25,16 @@ use super::top_modes::TopModes;
 use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::{LocalBackend, blocking};
 use crate::backend::{Detail, Reader, StorageBackend, Tag};
-use crate::flow::{Flow, Load, Step, Turn};
+use crate::flow::{End, Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::{Keeper, Method};
 use crate::records::journal::{Done, DoneFile, Journal};
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listed, Listing, OpenMount};
-use crate::{Access, BlockStore, TransferError};
+use crate::{Access, BlockStore, Location, TransferError};
 
+/// How many files of a pass may have a [`Delta`](super::delta::Delta) at the same time.
+const DELTAS: usize = 16;
 /// Shorter data is hashed inline, which is cheaper than using a blocking thread.
 const HASH_INLINE: usize = 128 << 10;
 
@@ -55,6 +58,46 @@ impl From<TransferError> for FileError {
     fn from(error: TransferError) -> Self {
         Self::Other(error)
     }
+}
+
+/// A run of a job, with its opened ends.
+#[derive(Clone)]
+pub(super) struct Run {
+    pub(super) job: CopyJob,
+    pub(super) ctx: CopyContext,
+    pub(super) sources: Vec<OpenMount>,
+    pub(super) target: Arc<dyn StorageBackend>,
+    pub(super) buffered: Buffered,
+}
+
+impl Run {
+    fn source_end(&self) -> End {
+        self.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local)
+    }
+
+    pub(super) fn flow(&self) -> Arc<Flow> {
+        Flow::new(self.job.limits(), self.source_end(), End::of(&*self.target))
+    }
+
+    /// The last complete copy of the job's series. A job that works in place uses it only if that copy is the job's own
+    /// target.
+    fn previous(&self) -> Result<Option<Previous>, TransferError> {
+        let Self { job, ctx, .. } = self;
+        let last = job.series.as_ref().map(|series| ctx.journal.last_of(series)).transpose()?.flatten();
+        let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
+        last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? }))
+            .transpose()
+    }
+}
+
+/// What a pass has found at both ends. [`Shared`] describes the fields.
+pub(super) struct Listings {
+    pub(super) source: Listing,
+    pub(super) target: Listing,
+    pub(super) last_pass: Option<Manifests>,
+    pub(super) tables: Tables,
+    pub(super) source_tables: Tables,
+    pub(super) top_modes: TopModes,
 }
 
 pub(super) struct Shared {
@@ -95,6 +138,49 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Also returns the commit loop of the [`Recorder`], which must be polled for as long as files are copied.
+    pub(super) fn new(
+        run: Run,
+        flow: Arc<Flow>,
+        meter: Meter,
+        listings: Listings,
+    ) -> Result<(Arc<Self>, impl Future<Output = Result<(), TransferError>> + use<>), TransferError> {
+        let previous = run.previous()?;
+        let spool = Spool::open(&run.ctx.journal, &run.job.id, run.source_end() != End::Local);
+        let Run { job, ctx, sources, target, buffered } = run;
+        let synced = (!job.is_read_only()).then(|| target.clone());
+        let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced, flow.clone());
+        let shared = Self {
+            steps: Steps::create(&listing_file(&ctx.journal, &job.id, "steps"))?,
+            keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
+            previous,
+            streams: Arc::new(Semaphore::new(flow.most_parts)),
+            flow,
+            top_modes: listings.top_modes,
+            last_pass: listings.last_pass,
+            deltas: Arc::new(Semaphore::new(DELTAS)),
+            tally: Mutex::default(),
+            spool,
+            journal: ctx.journal,
+            blocks: ctx.blocks,
+            cluster: ctx.cluster,
+            pool: OnceLock::new(),
+            shows_tags: tokio::sync::OnceCell::new(),
+            restored: ctx.restored,
+            job,
+            sources,
+            target,
+            recorder,
+            meter,
+            buffered,
+            listing: listings.source,
+            at_target: listings.target,
+            tables: listings.tables,
+            source_tables: listings.source_tables,
+        };
+        Ok((Arc::new(shared), record))
+    }
+
     /// Runs a call that uses the listings or the journal on a blocking thread.
     pub(super) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,

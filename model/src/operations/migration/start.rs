@@ -19,7 +19,7 @@ use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
 use crate::tenancy::budget::{self};
 use crate::tenancy::{folders, residency};
-use crate::transfer::{Changes, Payload, Traffic};
+use crate::transfer::{Changes, LARGE_LISTING, Payload, Traffic};
 use crate::uri::Uri;
 
 /// The note in a plan that counts every file, although the target already has some of them.
@@ -363,6 +363,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
         keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
         keeps_locks: operation.spec.keep_locks && matches!(request.task, Task::Mirror { .. }),
+        copies_while_listing: state.total_files() >= LARGE_LISTING,
         has_fallback: false,
         probes: private_stores::to_probe(state, route, request.target),
         replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),

@@ -1,0 +1,350 @@
+//! Copies the objects of a large bucket into an empty mirror while they are being listed, before the mirror's first pass.
+//!
+//! One task lists page after page into a [`queue`] on disk, and another copies the queued files. An interrupted run goes on
+//! from the queue. This only adds files, each verified and recorded in the journal as in any pass. Whatever needs a whole
+//! listing is left to the pass that follows, which lists both ends afresh: the commits of tables, files that may have the
+//! name of a directory, removals, the report of failures, the manifest and its proof. So it is always safe to stop early here.
+//!
+//! Invariants: it begins only if the target is empty; it writes no commit; after an interruption it replaces no file that
+//! the target has.
+
+mod queue;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::{Entry, RelativePath, Totals};
+use fluvial_base::transfer::Payload;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+
+use self::queue::Queue;
+use super::file::spawn_copies;
+use super::job::{CopyJob, CopyReport, Mode, Verify};
+use super::listings::listing_file;
+use super::progress::Meter;
+use super::shared::{Listings, Run, Shared, settle};
+use super::succession::Succession;
+use super::tables::Tables;
+use super::top_modes::TopModes;
+use super::{archived, directories, locks};
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
+use crate::backend::{Detail, StorageBackend, Tag, if_present};
+use crate::gate::{Gate, Intent};
+use crate::records::journal::Stage;
+use crate::records::listing::{Listed, Listing};
+use crate::records::table_formats::Commit;
+
+/// After this many pages, the copying waits for its open files and drops the pages from the queue.
+const PAGES_PER_CHECKPOINT: i64 = 64;
+/// The number of files that other nodes are invited for, since the true number is not known yet.
+const ASSUMED_FILES: u64 = 1_000_000;
+const CONCURRENT_LOOKUPS: usize = 64;
+
+/// What this run has copied before its pass.
+pub(super) struct CopiedEarly {
+    files: u64,
+    bytes: u64,
+    server_side: u64,
+    /// The report of the files that lost some of their metadata.
+    pub(super) report: Listing,
+}
+
+impl CopiedEarly {
+    /// Counts the files as added in the report of the pass, which has found them unchanged.
+    pub(super) fn add_to(&self, report: &mut CopyReport) {
+        let changes = &mut report.changes;
+        changes.added += self.files;
+        changes.bytes += self.bytes;
+        changes.server_side += self.server_side;
+        changes.unchanged = changes.unchanged.saturating_sub(self.files);
+        changes.previous_files = changes.previous_files.saturating_sub(self.files);
+        report.bytes_copied += self.bytes;
+        report.bytes_server_side += self.server_side;
+        report.bytes_reused = report.bytes_reused.saturating_sub(self.bytes);
+    }
+}
+
+/// The job's bucket, if the job may write before it has a plan.
+fn source_of(run: &Run) -> Option<&Objects> {
+    let Run { job, ctx, sources, .. } = run;
+    let needs_plan = job.max_bytes.is_some() || ctx.max_size.is_some() || job.source_root.is_some();
+    // A pass that reads everything back would read these files a second time.
+    let is_allowed = job.copies_while_listing && !needs_plan && !job.keeps_owners && !job.is_volume && !job.rereads();
+    match &sources[..] {
+        [only] if is_allowed && only.path.is_root() && matches!(job.mode, Mode::Mirror { previous: None, .. }) => {
+            Objects::behind(&*only.backend)
+        }
+        _ => None,
+    }
+}
+
+/// Identifies what a listing of the job's sources would contain.
+fn fingerprint(job: &CopyJob) -> String {
+    let places = job.sources.iter().map(|source| &source.location);
+    let places: Vec<_> = places.map(|it| (it.redacted(), it.option("endpoint"), &it.selection.filter)).collect();
+    blake3::hash(format!("{places:?}").as_bytes()).to_hex().to_string()
+}
+
+/// Copies what can be copied before the pass. Returns `None` if the job cannot begin or continue in this way.
+pub(super) async fn copy(
+    run: &Run,
+    gate: &Gate,
+    succession: Option<&mut Succession>,
+) -> Result<Option<CopiedEarly>, TransferError> {
+    let Run { job, ctx, target, .. } = run;
+    if job.dry_run {
+        return Ok(None);
+    }
+    let file = listing_file(&ctx.journal, &job.id, "queue");
+    let source = source_of(run);
+    let may_resume = source.is_some() && ctx.journal.has_started(&job.id)?;
+    let resumed = may_resume.then(|| Queue::resume(&file, &fingerprint(job))).flatten();
+    let is_resumed = resumed.is_some();
+    if !is_resumed {
+        Queue::remove(&file);
+    }
+    let Some(source) = source else { return Ok(None) };
+    if !is_resumed && !is_empty(&**target).await? {
+        return Ok(None);
+    }
+    let queue = resumed.map_or_else(|| Queue::create(&file, fingerprint(job)), Ok)?;
+    if queue.position().listed_pages == 0 && !list_next(source, &queue).await? {
+        Queue::remove(&file);
+        return Ok(None);
+    }
+
+    let listed = queue.position().listed;
+    let mean_size = listed.bytes / listed.files.max(1);
+    let (shared, record) = open(run, mean_size).await?;
+    let work = Payload::of_totals(mean_size.saturating_mul(ASSUMED_FILES), ASSUMED_FILES);
+    let copier = Copier { shared: &shared, queue: &queue, listed: Notify::new(), is_resumed };
+    let copied = async {
+        begin(&shared, gate, succession).await?;
+        shared.with_nodes(work, Box::pin(copier.list_and_copy(source))).await
+    };
+    tokio::select! {
+        biased;
+        Err(error) = record => return Err(error),
+        copied = Box::pin(copied) => copied.map_err(|error| archived::with_advice(&shared, error))?,
+        never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
+    }
+    drop(queue);
+    Queue::remove(&file);
+    shared.listing.retain_reported(FileReason::MetadataDropped)?;
+    let tally = *shared.tally();
+    let server_side = shared.meter.server_side.load(Ordering::Relaxed);
+    Ok(Some(CopiedEarly { files: tally.added, bytes: tally.bytes, server_side, report: shared.listing.clone() }))
+}
+
+async fn is_empty(target: &dyn StorageBackend) -> Result<bool, TransferError> {
+    let (sender, mut receiver) = mpsc::channel(1);
+    let first = async move { receiver.recv().await };
+    let (listed, first) = tokio::join!(target.list(Detail::Tags, sender), first);
+    if_present(listed)?;
+    Ok(target.take_skipped().is_empty() && first.is_none())
+}
+
+/// The state of a pass with empty listings, in which every file counts as new.
+async fn open(
+    run: &Run,
+    mean_size: u64,
+) -> Result<(Arc<Shared>, impl Future<Output = Result<(), TransferError>> + use<>), TransferError> {
+    let file = |which| listing_file(&run.ctx.journal, &run.job.id, which);
+    let flow = run.flow();
+    let listings = Listings {
+        source: Listing::create(&file("early"))?,
+        target: Listing::create(&file("target"))?,
+        last_pass: None,
+        tables: Tables::default(),
+        source_tables: Tables::default(),
+        top_modes: TopModes::ask_early(&run.job, &run.sources, &*run.target, &flow).await,
+    };
+    flow.prepare(mean_size);
+    Shared::new(run.clone(), flow, Meter::new(run.ctx.progress.clone(), run.ctx.clock.clone()), listings)
+}
+
+/// Makes the checks and records that a pass makes before its first write.
+async fn begin(shared: &Arc<Shared>, gate: &Gate, succession: Option<&mut Succession>) -> Result<(), TransferError> {
+    let Shared { job, journal, target, .. } = &**shared;
+    if job.keeps_locks {
+        Box::pin(locks::check(shared)).await?;
+    }
+    if let Some(bucket) = target.as_bucket() {
+        bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
+    }
+    gate.open(Intent::Change).await?;
+    if let Some(succession) = succession {
+        Box::pin(succession.confirm(true)).await?;
+    }
+    journal.start(&job.id, &job.target.redacted(), None)?;
+    journal.set_stage(&job.id, &Stage::Updating)?;
+    directories::create_top(shared).await
+}
+
+/// Adds the next page to the queue. Returns `false`, and ends the listing, if there is none that can be used.
+async fn list_next(source: &Objects, queue: &Queue) -> Result<bool, TransferError> {
+    let Some(token) = queue.position().token else { return Ok(false) };
+    let page = match source.ordered_page(token).await {
+        Err(error) if error.is_transient() => return Err(error),
+        // The token may have expired. Any other error will occur again in the pass, which reports it.
+        page => page.ok().flatten(),
+    };
+    let queue = queue.clone();
+    blocking(move || match page {
+        Some(page) => queue.push(page).map(|()| true),
+        None => queue.end_listing().map(|()| false),
+    })
+    .await
+}
+
+struct Copier<'a> {
+    shared: &'a Arc<Shared>,
+    queue: &'a Queue,
+    /// Signals that the listing has advanced or ended.
+    listed: Notify,
+    is_resumed: bool,
+}
+
+impl Copier<'_> {
+    async fn list_and_copy(&self, source: &Objects) -> Result<(), TransferError> {
+        let position = self.queue.position();
+        self.shared.meter.start(position.listed);
+        self.shared.meter.reused(position.copied.files, position.copied.bytes);
+        let list = async {
+            loop {
+                let position = self.queue.position();
+                self.shared.meter.listed(position.listed, position.token.is_none());
+                self.listed.notify_one();
+                if position.token.is_none() {
+                    return std::future::pending().await;
+                }
+                list_next(source, self.queue).await?;
+            }
+        };
+        tokio::select! {
+            failed = Box::pin(list) => failed,
+            copied = Box::pin(self.copy_all()) => copied,
+        }
+    }
+
+    /// Waits until the page with this number is listed. Returns `false` if the listing ends before.
+    async fn has_page(&self, number: i64) -> bool {
+        loop {
+            let position = self.queue.position();
+            if position.listed_pages >= number || position.token.is_none() {
+                return position.listed_pages >= number;
+            }
+            self.listed.notified().await;
+        }
+    }
+
+    async fn copy_all(&self) -> Result<(), TransferError> {
+        let position = self.queue.position();
+        let mut number = position.copied_pages;
+        let mut passed = position.copied;
+        let mut started = 0;
+        let mut set = JoinSet::new();
+        loop {
+            number += 1;
+            let queue = self.queue.clone();
+            let page = if self.has_page(number).await { blocking(move || Ok(queue.page(number))).await? } else { None };
+            let Some(page) = page else { return finish(&mut set).await };
+            let after = page.after.clone();
+            let rows = page.into_rows();
+            passed = passed.plus(totals_of(&rows));
+            let rows = self.prepare(&after, rows).await?;
+            started += rows.len() as u64;
+            spawn_copies(self.shared, &mut set, rows).await?;
+            if number % PAGES_PER_CHECKPOINT == 0 {
+                finish(&mut set).await?;
+                let queue = self.queue.clone();
+                blocking(move || queue.drop_pages(number, passed)).await?;
+                // The pass tries each failed file again, so stop here if most files fail.
+                if self.shared.tally().added < started / 2 {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Chooses the files of a page that are to be copied now, and makes their directories.
+    async fn prepare(&self, after: &str, mut rows: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
+        let shared = self.shared;
+        rows.retain(|row| Commit::at(&row.path).is_none() && shared.target.refuses_name(&row.path).is_none());
+        if self.is_resumed {
+            let all = totals_of(&rows);
+            rows = self.absent(after, rows).await?;
+            let left = totals_of(&rows);
+            shared.meter.reused(all.files - left.files, all.bytes - left.bytes);
+        }
+        let paths: Vec<_> = rows.iter().map(|row| row.path.clone()).collect();
+        let folders = shared.blocking(move |shared| {
+            let folders = new_directories(shared, &paths)?;
+            let all: Vec<_> = folders.iter().map(|row| row.path.clone()).chain(paths).collect();
+            shared.journal.record_intents(&shared.job.id, &all).map(|()| folders)
+        });
+        let created = directories::create(shared, folders.await?).await;
+        shared.buffered.before_failing(created.as_ref().err()).await;
+        created.map(|()| rows)
+    }
+
+    /// The files that the target lacks. Since the interruption, somebody else may have written there too.
+    async fn absent(&self, after: &str, rows: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
+        let target = &self.shared.target;
+        let unrecorded = self.shared.blocking(move |shared| {
+            let is_new =
+                |row: Listed| Ok(shared.journal.done_file(&shared.job.id, &row.path)?.is_none().then_some(row));
+            rows.into_iter().filter_map(|row| is_new(row).transpose()).collect::<Result<Vec<_>, _>>()
+        });
+        let mut rows = unrecorded.await?;
+        if let Some((bucket, last)) = Objects::behind(&**target).zip(rows.last())
+            && let Some(keys) = bucket.keys_between(after, &last.path).await?
+        {
+            rows.retain(|row| !keys.contains(row.path.as_str()));
+            return Ok(rows);
+        }
+        let if_absent = |row: Listed| async move {
+            match target.stat(&row.path).await {
+                Err(TransferError::NotFound { .. }) => Ok(Some(row)),
+                Err(error) if error.is_transient() => Err(error),
+                _ => Ok(None),
+            }
+        };
+        let lookups: Vec<_> = rows.into_iter().map(if_absent).collect();
+        let absent: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).try_collect().await?;
+        Ok(absent.into_iter().flatten().collect())
+    }
+}
+
+fn totals_of(rows: &[Listed]) -> Totals {
+    rows.iter().fold(Totals::default(), |sum, row| sum.plus(row.entry.totals()))
+}
+
+async fn finish(set: &mut JoinSet<Result<(), TransferError>>) -> Result<(), TransferError> {
+    while let Some(joined) = set.join_next().await {
+        settle(joined)?;
+    }
+    Ok(())
+}
+
+/// The directories that must be made before these files are written, parents first.
+fn new_directories(shared: &Shared, files: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
+    if !shared.target.capabilities().has_directories() {
+        return Ok(Vec::new());
+    }
+    let above = files.iter().flat_map(|path| std::iter::successors(path.parent(), RelativePath::parent));
+    let mut rows = Vec::new();
+    for path in above.filter(|path| !path.is_root()).collect::<BTreeSet<_>>() {
+        if shared.journal.done_file(&shared.job.id, &path)?.is_none() {
+            // A directory with a tag may have a marker, so the source is asked for its mode.
+            rows.push(Listed { path, entry: Entry::DIRECTORY, tag: Tag("unlisted".to_owned()), mount: 0 });
+        }
+    }
+    Ok(rows)
+}

@@ -1,0 +1,70 @@
+//! Syncs and cutovers of buckets whose listings take long.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::memory_s3::{MemoryS3, Verdict};
+use fluvial_tests::promise::promised;
+use fluvial_tests::wait::wait_for;
+
+use super::run;
+
+fn key(number: u64) -> String {
+    format!("d{:04}/f{number:08}", number / 1000)
+}
+
+fn name_ends(api: &Api, old: &MemoryS3, new: &MemoryS3) {
+    let [at_old, at_new] = [old, new].map(|it| MemoryS3::options(&it.endpoint()).join(" "));
+    run(api, &format!("storage create new --cluster a --uri s3://new {at_new} --no-check"), 0, "");
+    run(api, &format!("dataset create d --source s3://old {at_old}"), 0, "");
+}
+
+#[test]
+fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
+    promised("sync/copy-while-listing");
+    promised("sync/resumed-listing");
+    let listings = Arc::new(Mutex::new(Vec::new()));
+    let asked = listings.clone();
+    let old = MemoryS3::start_with_gate(move |request| {
+        asked.lock().unwrap().extend(request.uri.query().filter(|it| it.contains("list-type")).map(str::to_owned));
+        Verdict::Pass
+    });
+    let (mut up, new) = (Up::start(1, &["a"]), MemoryS3::start());
+    old.generate("old", 10_000_000, key, b"1");
+    name_ends(&up.api, &old, &new);
+    let copied = || new.count_objects_and_uploads("new").0;
+    let until_more = |more: usize| {
+        let wanted = copied() + more;
+        wait_for(DEADLINE, "copied objects", || if copied() >= wanted { Ok(()) } else { Err(copied()) });
+    };
+    run(&up.api, "sync d --to new --path / --name move", 0, "");
+    until_more(100);
+    assert!(old.take_requests().list < 5000, "at most half of the bucket is listed");
+
+    run(&up.api, "op pause move", 0, "");
+    up.api.wait_until("datamigrate", "move", "/status/phase", |phase| phase == "Paused");
+    let theirs = key(copied() as u64 / 1000 * 1000 + 2500);
+    new.put_object("new", &theirs, b"theirs");
+    run(&up.api, "op resume move", 0, "");
+    until_more(300);
+    up.kill();
+    up.run();
+    until_more(3500);
+    run(&up.api, "op cancel move", 0, "");
+
+    // Only the scan asks for metadata. It runs again after the kill, and stops early again.
+    let asked = listings.lock().unwrap().clone();
+    let (of_scan, of_sync): (Vec<_>, Vec<_>) = asked.iter().partition(|query| query.contains("metadata"));
+    let pages: Vec<_> =
+        of_sync.into_iter().filter(|query| query.contains("token") && query.ends_with("prefix=")).collect();
+    let repeated = pages.len() - BTreeSet::from_iter(&pages).len();
+    assert!(
+        repeated <= 4 && pages.len() > 10 && of_scan.len() < 1000,
+        "{repeated} of {}, {}",
+        pages.len(),
+        of_scan.len()
+    );
+    assert_eq!(old.take_requests().head, 0, "no scan has read the objects");
+    assert_eq!(new.get_object("new", &theirs).unwrap(), "theirs");
+}
