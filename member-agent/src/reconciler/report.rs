@@ -235,6 +235,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             traffic: copied.traffic.clone(),
             files: copied.files.clone(),
             stopped_by: copied.stopped_by,
+            times: copied.times,
             listed_as: copied.listed_root.map(|root| root.to_string()),
             has_rewrites: copied.has_rewrites,
             foreign: copied.foreign.clone(),

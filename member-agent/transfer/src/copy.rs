@@ -50,6 +50,7 @@ mod steps;
 mod streamed;
 mod succession;
 pub(crate) mod tables;
+mod times;
 mod top_modes;
 mod traffic;
 mod vacuum;

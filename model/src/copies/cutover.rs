@@ -4,7 +4,18 @@
 //! Invariants: a cutover ends when its mirror is transferred to another dataset; the dataset never shows Fluvial's own
 //! directories.
 
+use crate::transfer::PassTimes;
 use std::collections::BTreeMap;
+
+/// How long a source must be seen to stand still before the switch. That gives a writer that is still running time to make a
+/// visible change.
+pub(crate) const QUIET_SECONDS: u64 = 3;
+
+/// Whether one pass over a large bucket proves a cutover, although it may have had changes to copy. The upload times must
+/// show that the writers had stopped, and the pass must have ended so soon that its listing is still recent.
+pub(crate) fn is_proof(times: PassTimes) -> bool {
+    times.quiet_seconds >= Some(QUIET_SECONDS) && times.writing_seconds <= QUIET_SECONDS + times.comparing_seconds / 10
+}
 
 pub use fluvial_base::own_names::CATALOG_DIRECTORY;
 use jiff::SignedDuration;

@@ -178,6 +178,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
     preconditions::ended(state, cluster, &work, &report);
     if let Some(result) = &report.result {
         readers::record(state, &work, result);
+        state.status.passes.comparing_seconds = result.times.map(|times| times.comparing_seconds);
     }
     let spec = &state.inputs.operation.spec;
     match work.task() {

@@ -18,7 +18,7 @@ use crate::kinds::dataset::history::KnownDigests;
 use crate::kinds::{NodeUsage, Progress, SnapshotInfo};
 use crate::manifest::Digest;
 use crate::reason::Reason;
-use crate::transfer::{Changes, Limit, Traffic};
+use crate::transfer::{Changes, Limit, PassTimes, Traffic};
 
 /// The key prefix of all reports.
 pub const REPORTS: &str = "/reports/";
@@ -287,6 +287,8 @@ pub struct PassResult {
     pub traffic: Option<Traffic>,
     pub files: Summary,
     pub stopped_by: Option<Limit>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub times: Option<PassTimes>,
     /// The root that a scan of the same files would find. The blocks of that manifest are not stored.
     pub listed_as: Option<String>,
     /// A file of a mirror got other contents of the same size and time.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
@@ -67,4 +68,25 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     );
     assert_eq!(old.take_requests().head, 0, "no scan has read the objects");
     assert_eq!(new.get_object("new", &theirs).unwrap(), "theirs");
+}
+
+#[test]
+fn a_cutover_lists_once_if_the_writers_have_stopped() {
+    promised("sync/short-stop");
+    let (up, old, new) = (Up::start(1, &["a"]), MemoryS3::start(), MemoryS3::start());
+    let api = &up.api;
+    old.generate("old", 52_000, key, b"1");
+    name_ends(api, &old, &new);
+    run(api, "sync d --to new --path / --wait", 0, "52000 added, 50.78KiB transferred");
+    (0..100).for_each(|number| old.put_object("old", &key(number * 500), b"changed"));
+    let changed = Instant::now();
+    let plan = run(api, "cutover d --to new --dry-run", 0, "must stop for about");
+    assert!(plan.contains("100 changed") && plan.contains("Room:"), "{plan}");
+    wait_for(DEADLINE, "the quiet period", || if changed.elapsed().as_secs() > 4 { Ok(()) } else { Err(()) });
+
+    run(api, "cutover d --to new --name switch", 0, "source and copy are equal (52000 files");
+    let status = &api.get("datamigrate", "switch").unwrap()["status"];
+    let passes = (status["passes"]["ended"].as_u64(), status["changes"]["changed"].as_u64());
+    assert_eq!(passes, (Some(1), Some(100)));
+    assert_eq!(new.get_object("new", &key(500)).unwrap(), "changed");
 }

@@ -50,7 +50,7 @@ pub struct Cutover {
     /// This also works after the cutover.
     #[arg(long, conflicts_with_all = ["undo", "cluster", "cloud"])]
     relocate_tables: bool,
-    /// Give up if the source still changes this long after the first pass. Default: 30s.
+    /// Give up if the source still changes this long after the first pass. Default: 30s, or three listings of a large source.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     deadline: Option<Duration>,
     /// Return at once. By default it waits.

@@ -57,6 +57,11 @@ impl Reply {
         let time = jiff::fmt::rfc2822::parse(self.header("last-modified")?).ok()?;
         time.timestamp().as_second().checked_mul(1_000_000_000)
     }
+
+    /// The time of the response, by the server's clock.
+    pub(super) fn date(&self) -> Option<jiff::Timestamp> {
+        jiff::fmt::rfc2822::parse(self.header("date")?).ok().map(|time| time.timestamp())
+    }
 }
 
 /// The text of the first element of this name.

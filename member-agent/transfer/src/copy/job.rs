@@ -7,7 +7,7 @@ use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{RelativePath, Root, Totals};
 use fluvial_base::source_filter::SourceFilter;
-use fluvial_base::transfer::{Changes, Limit, MirrorRules, Traffic};
+use fluvial_base::transfer::{Changes, Limit, MirrorRules, PassTimes, Traffic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -314,6 +314,9 @@ pub struct CopyReport {
     /// For a dry run: the traffic that a real run would cause.
     #[serde(default)]
     pub traffic: Option<Traffic>,
+    /// Set after a full listing of large sources.
+    #[serde(default)]
+    pub times: Option<PassTimes>,
     /// The limit that stopped the job.
     #[serde(default)]
     pub stopped_by: Option<Limit>,

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use fluvial_base::archive::Restores;
 use fluvial_base::file_report::FileReason;
@@ -20,6 +21,7 @@ use super::shared::{Listings, Run, Shared, settle};
 use super::spool::clear_spool;
 use super::succession::Succession;
 use super::tables::Tables;
+use super::times::Stopwatch;
 use super::top_modes::TopModes;
 use super::{
     archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners, plan,
@@ -57,6 +59,7 @@ pub(super) async fn run(
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     let flow = run.flow();
+    let began = Instant::now();
     let taken = (job.clone(), ctx.clone(), sources.clone());
     let last = blocking(move || last_pass::take(&taken.0, &taken.1, &taken.2)).await?;
     let (known, known_at_target) = last.as_ref().map(|last| (last.source.clone(), last.target.clone())).unzip();
@@ -82,6 +85,7 @@ pub(super) async fn run(
     let (tables, at_target) =
         Box::pin(live_tables::settle(job, ctx, (sources, &listing), (target, at_target), is_kept)).await?;
     let totals = listing.sums()?;
+    let mut stopwatch = Stopwatch::after_listing(began, (!is_kept).then_some(totals.files));
     meter.start(totals);
     if ctx.max_size.is_some_and(|max| totals.bytes > max) {
         remove_listings(&ctx.journal, &job.id);
@@ -106,7 +110,7 @@ pub(super) async fn run(
     let report = tokio::select! {
         biased;
         Err(error) = record => Err(error),
-        report = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut())) => report,
+        report = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut(), &mut stopwatch)) => report,
         never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
     };
     remove_listings(&shared.journal, &shared.job.id);
@@ -122,15 +126,13 @@ pub(super) async fn run(
         _ => {}
     }
     let mut report = report.map_err(|error| archived::with_advice(&shared, error))?;
+    report.times = stopwatch.times(&shared).await?;
     early.iter().for_each(|early| early.add_to(&mut report));
     Ok(report)
 }
 
-async fn plan_and_apply(
-    shared: &Arc<Shared>,
-    gate: &Gate,
-    succession: Option<&mut Succession>,
-) -> Result<CopyReport, TransferError> {
+/// Fills the plan, after the checks that need no write.
+async fn make_plan(shared: &Arc<Shared>) -> Result<(Changes, Traffic), TransferError> {
     let job = &shared.job;
     if job.keeps_owners {
         Box::pin(owners::collect(shared)).await?;
@@ -147,12 +149,25 @@ async fn plan_and_apply(
     {
         bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
     }
+    Ok((planned, traffic))
+}
+
+async fn plan_and_apply(
+    shared: &Arc<Shared>,
+    gate: &Gate,
+    succession: Option<&mut Succession>,
+    stopwatch: &mut Stopwatch,
+) -> Result<CopyReport, TransferError> {
+    let job = &shared.job;
+    let (mut planned, traffic) = Box::pin(make_plan(shared)).await?;
     let breaks_rules = |changes: &Changes| job.mode.rules().is_some_and(|rules| rules.refusal(changes).is_some());
     let mut stopped_by = if breaks_rules(&planned) {
         Some(Limit::Deletions)
     } else {
         job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
     };
+    stopwatch.planned();
+    let planned_time = Instant::now();
     let intent = intent(shared, stopped_by)?;
     let permit = gate.open(intent).await?;
     if job.dry_run || stopped_by.is_some() {
@@ -214,6 +229,7 @@ async fn plan_and_apply(
         return Box::pin(check_kept(shared, job.source_root, &mut report)).await.map(|()| report);
     }
 
+    stopwatch.wrote_since(planned_time);
     shared.meter.phase(Phase::Verifying);
     let at_target =
         if has_written || has_removals { Box::pin(ends::after_steps(shared)).await? } else { shared.at_target.clone() };
@@ -226,7 +242,9 @@ async fn plan_and_apply(
     let (mut report, verified) = shared.blocking(verify).await?;
     report.restores = restores;
     if job.keeps_locks && report.is_complete() {
+        let began = Instant::now();
         report.changes.locked = Box::pin(locks::apply(shared)).await?;
+        stopwatch.wrote_since(began);
         report.files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     }
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
@@ -431,6 +449,7 @@ fn report(
         listed_root: manifest.map(|(_, listed)| listed),
         changes,
         traffic: None,
+        times: None,
         restores: Restores::default(),
         stopped_by,
         files: shared.listing.store_report(&shared.blocks)?,

@@ -175,7 +175,8 @@ pub struct DataMigrateSpec {
     /// version, even if the source still answers.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub source_lost: bool,
-    /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.
+    /// With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30, or for a large
+    /// source to three times the time that listing and comparing it takes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
     /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot

@@ -3,6 +3,8 @@
 //! That last pass is the proof of equality: it lists both ends, and finds that no file at either end has changed since
 //! its digest was verified. Fluvial's own writers are paused from before that pass until the transaction that switches
 //! the source. The user must stop any other writers. If the source keeps changing, the cutover fails at its deadline.
+//!
+//! A large bucket is not listed a second time if its upload times show that the writers had stopped before the first listing.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +12,7 @@ use jiff::SignedDuration;
 
 use super::context::{Next, State};
 use super::{follow, going_back, location, mirror, old_sources, protection, readers, relocation, rules, start};
-use crate::copies::cutover::{end, exclude_reserved, is_mirror, reserved_in};
+use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, is_proof, reserved_in};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
 use crate::display::first_paths;
@@ -24,9 +26,8 @@ use crate::reason::Reason;
 use crate::source_filter::literal_pattern;
 use crate::uri::Uri;
 
-/// The pause before each pass that may prove equality. It gives a writer that is still running time to make a visible
-/// change.
-const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(3);
+/// The pause before each pass that may prove equality.
+const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cast_signed());
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
 const NOT_COPIED_BACK: &str = "; changes made in the copy since the cutover were not copied back: the next sync overwrites the \
                                files that both have, and new files stay there for the next cutover";
@@ -94,7 +95,9 @@ pub(super) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &Da
 }
 
 fn deadline_seconds(state: &State<'_>) -> u32 {
-    state.inputs.operation.spec.deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS)
+    let three_passes =
+        u32::try_from(state.status.passes.comparing_seconds.unwrap_or(0)).unwrap_or(u32::MAX).saturating_mul(3);
+    state.inputs.operation.spec.deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS.max(three_passes))
 }
 
 fn start_deadline(state: &mut State<'_>) {
@@ -162,9 +165,11 @@ fn was_held(state: &State<'_>, work: &MigrateWork) -> bool {
 pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let (now, result) = (state.inputs.now, report.result.as_deref().cloned().unwrap_or_default());
     let seconds = deadline_seconds(state);
-    let is_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
-        && state.known.root == state.status.root
+    let was_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
         && result.changes.is_empty()
+        && state.status.passes.deadline.is_some();
+    let is_equal = (was_equal || result.times.is_some_and(is_proof))
+        && state.known.root == state.status.root
         && result.files.count(FileReason::Vanished) == 0;
     let done = start::describe(&result.changes);
     if !state.inputs.operation.spec.allow_left_out
@@ -182,7 +187,7 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         return state.fail(reason, &format!("the dataset is read and written as before, because {why}"));
     }
     match state.status.passes.deadline {
-        Some(_) if is_equal && was_held(state, work) => return switch(state, work, &result),
+        _ if is_equal && was_held(state, work) => return switch(state, work, &result),
         Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
         Some(deadline) if now >= deadline => {
             let message = format!(

@@ -3,6 +3,7 @@
 
 use super::context::{Next, State, failure};
 use super::{buckets, cheapest, external, follow, location_sync, outage, private_stores, readers, rules, through};
+use crate::copies::cutover::QUIET_SECONDS;
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
@@ -192,6 +193,9 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     }
     prices.add_archived(&mut plan, route, &traffic, spec.restore_archived.is_some());
     prices.add_retrieval(&mut plan, route, &traffic);
+    if spec.mode == MigrateMode::Cutover && spec.common.dry_run && estimate.is_some() {
+        plan.stop_seconds = Some(state.status.passes.comparing_seconds.unwrap_or(0) + QUIET_SECONDS);
+    }
     plan.suggestion = through::suggestion(state, prices, route, request.target, &traffic).unwrap_or_default();
     if estimate.is_some()
         && let Some(estimated) = &state.status.plan

@@ -206,6 +206,8 @@ fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> S
 
 fn totals(plan: &MigratePlan) -> String {
     let time = plan.seconds.map(|seconds| line("At least", &format!("{seconds:.0} s"))).unwrap_or_default();
-    time + &line("Costs", &plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount))
+    let stop = |seconds| line("Writers", &format!("must stop for about {seconds} s, once the copy is up to date"));
+    time + &plan.stop_seconds.map(stop).unwrap_or_default()
+        + &line("Costs", &plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount))
         + &plan.idle_month.as_ref().map(idle_month).unwrap_or_default()
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use fluvial_base::manifest::File;
 use fluvial_base::own_names;
 use http::request::Parts;
 use http::{Method, StatusCode};
+use jiff::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
@@ -67,6 +68,8 @@ pub(super) struct Client {
     pub(super) lists_metadata: AtomicBool,
     /// Set once the store has refused a write for the quotes in its condition.
     pub(super) refuses_quoted_etags: AtomicBool,
+    /// When the store answered the first listing, by its own clock.
+    pub(super) first_listing_time: OnceLock<Timestamp>,
     pub(super) support: AttributeSupport,
     pub(super) connection: Connection,
     pub(super) checksum_probes: Arc<ChecksumProbes>,
@@ -403,6 +406,9 @@ impl<'a> Request<'a> {
             let request = http::Request::from_parts(parts, self.body.clone());
             let mut reply = client.connection.transmit(op, path, request, self.limit, self.expected).await?;
             if reply.status.is_success() {
+                if op == "list" {
+                    client.first_listing_time.get_or_init(|| reply.date().unwrap_or(Timestamp::UNIX_EPOCH));
+                }
                 if !self.needs_result || is_finished(&reply.text(), dialect) {
                     return Ok(reply);
                 }

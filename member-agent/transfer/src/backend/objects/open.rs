@@ -199,6 +199,7 @@ fn client(
         sends_crc: AtomicBool::new(dialect.negotiates_crc),
         refuses_quoted_etags: AtomicBool::new(false),
         lists_by_markers: AtomicBool::new(false),
+        first_listing_time: std::sync::OnceLock::new(),
         lists_metadata: AtomicBool::new(false),
         support: AttributeSupport::new(&dialect.limits),
         connection: Connection::new(route.account.http.clone(), name.clone(), &location.context),

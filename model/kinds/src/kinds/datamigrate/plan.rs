@@ -36,6 +36,9 @@ pub struct MigratePlan {
     /// The minimum duration given the caps of the Links on the path; absent if none has a cap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds: Option<f64>,
+    /// In the dry run of a cutover: about how long writers must stop once the copy is up to date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_seconds: Option<u64>,
     /// The estimated cost of the legs and the requests; absent if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cost: Option<f64>,

@@ -231,6 +231,8 @@ pub struct PassStatus {
     /// When a cutover gives up.
     #[schemars(with = "Option<crate::schema::Time>")]
     pub deadline: Option<Timestamp>,
+    /// How long the last pass took to list and compare both ends, if the source is large.
+    pub comparing_seconds: Option<u64>,
     /// The result message of a cutover that has switched the source. It is kept here until the new source has been
     /// scanned.
     pub result: Option<String>,
