@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::external::ExternalStorage;
-pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requests, TargetStatus};
+pub use self::plan::{ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, Requests, Room, TargetStatus};
 pub use self::sync::{
     CheckResult, CheckedCopy, DryRunRefusal, Ends, Follow, FollowStatus, PassStatus, Polls, PrivateStores,
     RecentRemovals, RelocatedTable, Removed,

@@ -7,7 +7,7 @@ use crate::copies::cutover::QUIET_SECONDS;
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::MigratePlan;
+use crate::kinds::datamigrate::{MigratePlan, Room};
 use crate::kinds::{Dataset, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::operations::{chosen_version, hold_up};
 use crate::protocol::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
@@ -187,6 +187,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     let estimate = if state.status.passes.estimated { state.status.changes } else { None };
     let traffic = measure(state, prices, request, route, estimate, &mut plan);
     let files = estimate.map_or(plan.files, |it| it.added + it.changed + it.renamed + it.compared + it.unchanged);
+    plan.room = Room::for_files(files).filter(|_| estimate.is_some() || !state.size_is_unknown());
     prices.fill(&mut plan, route, request.target, &traffic, files);
     if let Some(path) = inputs.path(route.relay.as_ref(), &route.executor) {
         path.add_to(&mut plan);

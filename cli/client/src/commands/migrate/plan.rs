@@ -183,6 +183,13 @@ fn details(plan: &MigratePlan) -> String {
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
         text += &line("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes)));
     }
+    if let Some(room) = plan.room {
+        let [at_agent, at_hubs] = [room.agent_bytes, room.hub_bytes].map(output::bytes);
+        text += &line(
+            "Room",
+            &format!("about {at_agent} on the disk of {}'s agent, and {at_hubs} at each hub", plan.executor),
+        );
+    }
     let notes = [&plan.server_side, &plan.suggestion].into_iter().filter(|note| !note.is_empty());
     text.extend(notes.map(|note| line("Note", note)));
     text.extend(plan.stays_behind.iter().map(|what| line("Not copied", what)));

@@ -2,7 +2,7 @@
 //! migration with several targets.
 
 use fluvial_base::reason::Reason;
-use fluvial_base::transfer::Changes;
+use fluvial_base::transfer::{Changes, LARGE_LISTING};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
@@ -53,6 +53,9 @@ pub struct MigratePlan {
     pub idle_month: Option<IdleMonth>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archived: Option<ArchivedObjects>,
+    /// For a large source: the disk space that Fluvial's own records of the files will take.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub room: Option<Room>,
     /// In a dry run from a bucket: what the bucket has that is not copied, such as old object versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stays_behind: Vec<String>,
@@ -81,6 +84,30 @@ impl MigratePlan {
             return vec![(Site::of_cluster(&self.from_cluster), Site::of_cluster(&self.to_cluster))];
         }
         self.legs.iter().map(|leg| (leg.from.clone(), leg.to.clone())).collect()
+    }
+}
+
+/// About how much disk space listings, journal and manifests take, for paths of 40 bytes in directories of many files.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Room {
+    /// The most that the executor's data directory needs during a pass.
+    pub agent_bytes: u64,
+    /// What each hub needs for one version.
+    pub hub_bytes: u64,
+}
+
+impl Room {
+    /// Measured with the case `huge` of the benchmark `wan`.
+    const PER_FILE: Self = Self { agent_bytes: 1000, hub_bytes: 200 };
+
+    /// `None` for a source that is too small for the space to matter.
+    #[must_use]
+    pub fn for_files(files: u64) -> Option<Self> {
+        (files >= LARGE_LISTING).then(|| Self {
+            agent_bytes: files.saturating_mul(Self::PER_FILE.agent_bytes),
+            hub_bytes: files.saturating_mul(Self::PER_FILE.hub_bytes),
+        })
     }
 }
 
