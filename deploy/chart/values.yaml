@@ -70,6 +70,13 @@ serviceAccount:
 # Further labels of their pods, such as azure.workload.identity/use: "true".
 podLabels: {}
 
+# A claim for the journals and listings of the cluster's agent, which are otherwise in an emptyDir. Set a size, such as 100Gi, before
+# you copy millions of objects. The plan of a sync says how much it needs.
+storage:
+  size: ""
+  # Default: the cluster's default class.
+  className: null
+
 # Where the cluster's agent runs.
 nodeSelector: {}
 tolerations: []

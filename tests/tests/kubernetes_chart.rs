@@ -212,3 +212,19 @@ fn openshift_chooses_the_user_unless_the_values_do() {
         assert!(render("hub-chart", &[values, openshift]).contains(&format!(r#""runAsUser":{user}"#)), "{values}");
     }
 }
+
+#[test]
+fn a_size_gives_the_agent_a_claim_for_its_data() {
+    let values = "hub=h,token=t,storage.size=100Gi,storage.className=fast";
+    let rendered =
+        run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));
+    let objects = objects(&rendered);
+    let claim = &objects[r#""PersistentVolumeClaim" "fluvial-member""#]["spec"];
+    assert_eq!(
+        (&claim["resources"]["requests"]["storage"], &claim["storageClassName"]),
+        (&json!("100Gi"), &json!("fast"))
+    );
+    let volumes =
+        objects[r#""Deployment" "fluvial-member""#]["spec"]["template"]["spec"]["volumes"].as_array().unwrap();
+    assert!(volumes.contains(&json!({ "name": "data", "persistentVolumeClaim": { "claimName": "fluvial-member" } })));
+}

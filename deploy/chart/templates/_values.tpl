@@ -8,10 +8,20 @@
 {{- end -}}
 {{- end }}
 
+{{/* The data directory of the cluster's agent. */}}
+{{- define "fluvial.dataVolume" -}}
+{{- if (default dict .Values.storage).size -}}
+{ name: data, persistentVolumeClaim: { claimName: fluvial-member } }
+{{- else -}}
+{ name: data, emptyDir: {} }
+{{- end -}}
+{{- end }}
+
 {{/* Warns of values that no template reads. The schema allows them, because releases that have some must still upgrade. */}}
 {{- define "fluvial.unknownValues" -}}
 {{- $known := dict
-  "" "hub token hubPin clusterName image imagePullSecrets readAllSecrets kubelet tier folder local adopt kueue s3Url publicAddress publicAnnotations engines priorityClass cpuRequest memoryRequest limits serviceAccount podLabels resources priorityClassName env nodeSelector tolerations affinity architectures node helperPods httpsProxy noProxy networkPolicy"
+  "" "hub token hubPin clusterName image imagePullSecrets readAllSecrets kubelet tier folder local adopt kueue s3Url publicAddress publicAnnotations engines priorityClass cpuRequest memoryRequest limits serviceAccount podLabels resources priorityClassName env nodeSelector tolerations affinity architectures node helperPods httpsProxy noProxy networkPolicy storage"
+  "storage" "size className"
   "node" "nodeSelector tolerations affinity resources"
   "helperPods" "resources env imagePullSecrets nodeSelector tolerations affinity priorityClassName"
   "image" "repository tag"

@@ -6,7 +6,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   annotations: {{ .Values.serviceAccount.annotations | toJson }}
 ---
-# The join settings and, after joining, the agent's identity. It has no other persistent storage.
+# The join settings and, after joining, the agent's identity. The agent needs no other persistent storage.
 apiVersion: v1
 kind: Secret
 metadata: { name: fluvial-member, namespace: {{ .Release.Namespace | quote }} }
@@ -67,6 +67,7 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: member
@@ -131,7 +132,7 @@ spec:
         # Proves the cluster to the hub; the API server does not accept it.
         - name: hub-token
           projected: { sources: [serviceAccountToken: { audience: fluvial-hub, expirationSeconds: 600, path: token }] }
-        - { name: data, emptyDir: {} }
+        - {{ include "fluvial.dataVolume" . }}
         - { name: temporary, emptyDir: {} }
         # The values of Secrets stay off the node's disk.
         - { name: secrets, emptyDir: { medium: Memory } }

@@ -222,6 +222,7 @@ impl Options {
                 self.public_address.as_ref()?.rsplit(':').next()?.to_owned()
             }
             "default dict .Values.publicAnnotations" => "{}".to_owned(),
+            r#"include "fluvial.dataVolume" ."# => "{ name: data, emptyDir: {} }".to_owned(),
             ".Values.adopt" => self.adopt.to_string(),
             ".Values.kueue" => self.kueue.to_string(),
             ".Values.readAllSecrets" => if self.read_all_secrets { "true" } else { "auto" }.to_owned(),
