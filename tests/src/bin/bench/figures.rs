@@ -24,12 +24,16 @@ pub(crate) enum Unit {
     Requests,
     RequestsPerObject,
     Pods,
+    BytesPerObject,
+    Percent,
 }
 
 impl Unit {
     fn name(self) -> &'static str {
         match self {
             Self::WritesPerSecond => "writes/s",
+            Self::BytesPerObject => "bytes/object",
+            Self::Percent => "%",
             Self::ReadsPerSecond => "reads/s",
             Self::MibPerSecond => "MiB/s",
             Self::FilesPerSecond => "files/s",
@@ -63,6 +67,8 @@ impl Unit {
             | Self::Leaders
             | Self::Connections
             | Self::Requests
+            | Self::BytesPerObject
+            | Self::Percent
             | Self::RequestsPerObject => false,
         }
     }

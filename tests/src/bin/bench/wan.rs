@@ -9,12 +9,14 @@ mod consensus;
 mod deployment;
 mod first_read;
 mod folders;
+mod huge;
 mod listings;
 mod nodes;
 mod peers;
 mod relays;
 mod results;
 mod settings;
+mod wire;
 mod workload;
 mod writes;
 
@@ -70,6 +72,9 @@ enum Case {
     Nodes,
     List,
     ListFlat,
+    Huge,
+    HugeStart,
+    Wire,
     Mount,
     Hubs,
 }
@@ -98,6 +103,9 @@ impl Case {
             Self::Nodes => nodes::copy(run, Workload { size: 1 << 20, ..small(320) }),
             Self::List => listings::in_directories(run, small(100_000).files),
             Self::ListFlat => listings::flat(run, small(100_000).files),
+            Self::Huge => huge::copy_and_cut_over(run, small(1_000_000).files),
+            Self::HugeStart => huge::start_and_kill(run, small(10_000_000).files),
+            Self::Wire => wire::bytes_by_kind(run, large(1, 64).size),
             Self::Mount => first_read::read(run, large(1, 256)),
             Self::Hubs => Handle::current().block_on(consensus::load(run)),
         }

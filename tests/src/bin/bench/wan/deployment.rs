@@ -83,13 +83,22 @@ impl<'a> Deployment<'a> {
         Ok(())
     }
 
-    fn fluvial(&self, arguments: &[&str], more: &[String]) -> Result<()> {
+    pub(super) fn fluvial(&self, arguments: &[&str], more: &[String]) -> Result<()> {
         let (started, name) = (Timestamp::now(), arguments[..2].join(" "));
         let ended = self.federation.api.fluvial_with(arguments, more);
         if self.settings.trace {
             eprintln!("{:.3} `fluvial {name}` ended; it began at {started:.3}", Timestamp::now());
         }
         ended.map(drop).map_err(|error| anyhow!("`fluvial {name}` failed: {error}"))
+    }
+
+    /// Kills the only agent, and runs it again.
+    pub(super) fn kill_and_restart_agent(&mut self) {
+        self.agents.clear();
+        let folder = self.federation.member_dir(CLUSTER);
+        let mut program = Command::new(fluvial_bin());
+        program.args(["member", "run", "--data-dir"]).arg(&folder);
+        self.agents.push(Process::start(&mut program, &folder.with_extension("log")));
     }
 
     pub(super) fn create_storage(&self, name: &str, cluster: &str, place: &Place<'_>) -> Result<()> {
@@ -110,7 +119,7 @@ impl<'a> Deployment<'a> {
 
     pub(super) fn sync_with(&self, flags: &[&str]) -> Result<()> {
         let parallelism = self.settings.parallelism.map(|streams| format!("--parallelism={streams}"));
-        let sync = ["sync", DATASET, "--to", TARGET, "--path=/", "--wait", "--timeout=30m"];
+        let sync = ["sync", DATASET, "--to", TARGET, "--path=/", "--wait", "--timeout=3h"];
         self.fluvial(&[&sync[..], flags].concat(), parallelism.as_slice())
     }
 

@@ -9,7 +9,7 @@ use fluvial_tests::line::Shape;
 use fluvial_tests::memory_s3::MemoryS3;
 use tempfile::TempDir;
 
-use crate::figures::Report;
+use crate::figures::{Case, DESIGN, Report, Unit};
 
 pub(super) const AREA: &str = "wan";
 pub(super) const BUCKET: &str = "bench";
@@ -56,6 +56,16 @@ pub(super) struct Run<'a> {
     pub(super) scale: f64,
     pub(super) settings: &'a Settings,
     pub(super) report: &'a mut Report,
+}
+
+impl Run<'_> {
+    /// Prints one figure of Fluvial's beside its target.
+    pub(super) fn print(&mut self, suffix: &str, unit: Unit, ours: f64, target: Option<f64>, note: &str) -> Result<()> {
+        let case = format!("{}-{suffix}", self.name);
+        let (peer, peer_name) = (target.as_slice(), if target.is_some() { DESIGN } else { "none" });
+        let bar = target.map(|_| 1.0);
+        self.report.add(Case { area: AREA, case, unit, ours: &[ours], peer, peer_name, bar, note: note.to_owned() })
+    }
 }
 
 impl Settings {
