@@ -163,6 +163,9 @@ pub struct SourceFolder {
     /// The folder is on a network file system, so other machines may see the same folder.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_network: bool,
+    /// The URI of the dataset's copy in which the folder lies, once links are followed.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub in_copy: String,
 }
 
 #[cfg(test)]

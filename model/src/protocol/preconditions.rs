@@ -55,6 +55,9 @@ pub struct FolderCheck {
     pub is_elsewhere: bool,
     /// A user has asked for this scan, so a different file system at the folder's path is accepted if it has files.
     pub accepts_move: bool,
+    /// For a scan: the URIs of the dataset's copies in folders of this machine. A link may lead from a source into one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<String>,
 }
 
 impl FolderCheck {
@@ -88,7 +91,7 @@ mod tests {
                 changes: None,
                 leaves_objects: false,
                 known_digests: None,
-                folders: FolderCheck { known: Vec::new(), is_elsewhere, accepts_move },
+                folders: FolderCheck { is_elsewhere, accepts_move, ..FolderCheck::default() },
             });
             assert_eq!(serde_json::from_value::<Work>(serde_json::to_value(&work).unwrap()).unwrap(), work);
         }

@@ -41,9 +41,21 @@ pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &st
     }
     let folder = |uri: String| {
         let found = found.iter().find(|folder| folder.uri == uri).cloned().unwrap_or_default();
-        SourceFolder { uri, cluster: cluster.to_owned(), ..found }
+        // Only a scan looks for a copy around the folder, so its finding holds until the folder moves.
+        let before = status.source_folders.iter().find(|folder| folder.uri == uri && folder.place == found.place);
+        let in_copy =
+            before.map(|folder| &folder.in_copy).filter(|_| found.in_copy.is_empty()).unwrap_or(&found.in_copy);
+        SourceFolder { uri, cluster: cluster.to_owned(), in_copy: in_copy.clone(), ..found }
     };
     status.source_folders = in_spec(dataset).into_iter().map(folder).collect();
+}
+
+/// The copies into which a link at one of the dataset's folders could lead, on the machine of `cluster`.
+pub(crate) fn copies_nearby(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> Vec<String> {
+    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|_| !known(dataset).is_empty());
+    let nearby =
+        homes.filter(|home| home.uri.starts_with("file://") && share_machine(&home.cluster, cluster, clusters));
+    nearby.map(|home| home.uri.clone()).collect()
 }
 
 /// The recorded folders among the sources that are read.
@@ -96,7 +108,7 @@ pub(crate) fn check(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String
         return FolderCheck::default();
     }
     let known = known.into_iter().filter(|folder| folder.place.is_some()).cloned().collect();
-    FolderCheck { known, is_elsewhere, accepts_move: false }
+    FolderCheck { known, is_elsewhere, ..FolderCheck::default() }
 }
 
 /// Whether the folders must first be scanned again on their own machine, because the agent of `cluster` could not

@@ -57,8 +57,8 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     run(api, "sync sales --to two --wait", 0, "");
     fs::remove_dir_all(&source).unwrap();
     symlink(folder.join("two/d"), &source).unwrap();
-    run(api, "delete storage two --remove-copies", 1, "overlaps the dataset's source");
     run(api, "delete dataset d --remove-copies", 1, "--keep-copies");
+    run(api, "delete storage two --remove-copies", 1, "is its source, which is never removed");
     assert_eq!((read(&source.join("3")), read(&folder.join("two/sales/0"))), ("file 3".into(), "production".into()));
     assert_eq!(states(api), ["two mirror Ready"; 2]);
 

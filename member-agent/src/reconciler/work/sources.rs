@@ -104,7 +104,12 @@ impl Core {
 /// Identifies the folder at `uri`. The error explains how it differs from the folder that was recorded.
 fn identify_checked(check: &FolderCheck, uri: &Uri) -> Result<SourceFolder, String> {
     let (folder, real) = identify(&Path::new("/").join(uri.path()));
-    let folder = SourceFolder { uri: uri.to_string(), machine: fluvial_mount::machine::id(), ..folder };
+    let holds_folder = |copy: &&String| {
+        let real_copy = Uri::parse(copy).ok().and_then(|copy| Path::new("/").join(copy.path()).canonicalize().ok());
+        real_copy.is_some_and(|copy| real.starts_with(copy))
+    };
+    let in_copy = check.copies.iter().find(holds_folder).cloned().unwrap_or_default();
+    let folder = SourceFolder { uri: uri.to_string(), machine: fluvial_mount::machine::id(), in_copy, ..folder };
     let mismatch = check.known.iter().find(|known| known.uri == folder.uri).and_then(|known| {
         let has_entries = std::fs::read_dir(&real).is_ok_and(|mut entries| entries.next().is_some());
         folders::mismatch(check, known, Found { folder: &folder, real_path: &real.to_string_lossy(), has_entries })

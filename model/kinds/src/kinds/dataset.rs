@@ -469,6 +469,14 @@ impl Dataset {
         if let Some(cutover) = self.cutover() {
             return cutover.storage == home.storage && crate::uri::contains(&home.uri, &cutover.source.mount_point);
         }
+        if self
+            .status
+            .iter()
+            .flat_map(|status| &status.source_folders)
+            .any(|folder| !folder.in_copy.is_empty() && folder.in_copy == home.uri)
+        {
+            return true;
+        }
         let cluster = self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&home.cluster);
         let place = |(mount, uri): &(Mount, Uri)| {
             let (text, options, secret) = (uri.to_string(), &mount.options, &mount.encrypt_options);

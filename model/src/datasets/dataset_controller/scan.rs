@@ -113,7 +113,11 @@ fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters
     let is_by_user = rescan::is_requested_by_user(dataset);
     let (mut notes, mut is_denied) = (Vec::new(), false);
     for cluster in clusters {
-        let folders = FolderCheck { accepts_move: is_by_user, ..folders::check(dataset, &cluster, inputs.clusters) };
+        let folders = FolderCheck {
+            accepts_move: is_by_user,
+            copies: folders::copies_nearby(dataset, &cluster, inputs.clusters),
+            ..folders::check(dataset, &cluster, inputs.clusters)
+        };
         let work = Work::Scan(ScanWork { folders, ..scan.clone() });
         next.assignments.insert((cluster.clone(), WorkById(work.clone())));
         let current = match report(inputs, &cluster, &work) {
