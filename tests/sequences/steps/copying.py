@@ -1,5 +1,6 @@
 """Syncs, migrations, verification and cutovers."""
 
+import time
 from dataclasses import dataclass
 
 from .. import oracle
@@ -186,6 +187,8 @@ class Undo(OnDataset):
         result = world.operation("cutover", self.dataset, "--undo", harmless=not world.is_followed(self.dataset))
         if not _cutover_in(world, self.dataset):
             dataset.cutover, dataset.foreign = None, set()
+            # Followers were up to date with the other source.
+            world.edited_at = time.time()
         return result
 
     def check(self, world: World) -> None:

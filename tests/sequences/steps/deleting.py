@@ -51,6 +51,8 @@ class DeleteStorage(Step):
         users = {it.dataset for it, _ in world.copies(storage=self.storage)}
         datasets = [world.model.datasets[name] for name in users]
         harmless = not world.model.followers and not any(it.tags or it.was_cut_over for it in datasets)
+        # By the manual, a Storage in which a rule keeps a copy must be drained first.
+        harmless &= not users & world.model.rules
         if self.remove_copies:
             world.consent = Consent(storage=self.storage)
         flags = [_copies_flag(self.remove_copies)]

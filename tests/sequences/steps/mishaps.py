@@ -143,7 +143,7 @@ class MakeAgain(ToMirror):
         dataset = self.subject(world)
         store, _, prefix = world.source(dataset).partition("/")
         require(store == "s3" and world.place(self.root(world)).startswith("s3/") and self.is_plain(world))
-        require(dataset.current and not world.model.followers)
+        require(world.listing(dataset) and not world.model.followers)
         _, arguments, _ = self.aim(world)
         bucket, key = world.stores.buckets[store], f"{prefix}/built".lstrip("/")
         tags = {f"built-{world.serial()}": body for body in (b"first", b"other")}
@@ -207,7 +207,7 @@ class RotInBucket(ToMirror):
 
     def run(self, world: World) -> Result:
         dataset = self.subject(world)
-        require(dataset.current and self.is_plain(world) and not self.root(world).is_folder)
+        require(world.listing(dataset) and self.is_plain(world) and not self.root(world).is_folder)
         target, arguments, _ = self.aim(world)
         size = SEPARATE_SIZE + world.serial()
         world.write(f"{world.source(dataset)}/f{size}", contents(size))
