@@ -79,7 +79,7 @@ STORIES: list[list[Move]] = [
     [Sync, KeepProtected, Rot, Damage, storage, CreateStorage, storage, Drain, GoBack],
     [Follow, storage, CreateStorage, KeepProtected, Damage, Cutover, Undo, Outage],
     # Second mishaps
-    [KeepProtected, Change, KeepProtected, Damage, AdoptAfterKeep, ReadAtTimes, FailOver],
+    [Sync, KeepProtected, Change, KeepProtected, Damage, AdoptAfterKeep, ReadAtTimes, FailOver],
     [Sync, KeepProtected, Change, KeepProtected, Revert, Tag, AdoptInNewFleet, Read, FailOver],
     [Sync, KeepProtected, Return, Change, KeepProtected, AdoptInNewFleet, ReadAtTimes],
     [Sync, KeepProtected, Return, Damage, Unprotect, RemoveCopy, LoseSource, GoBack, ReadAtTimes],
