@@ -300,6 +300,16 @@ spec:
                 description: |-
                   With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
                   get no digests.
+              through:
+                type: string
+                description: |-
+                  With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the target's
+                  agent.
+              keepLocks:
+                type: boolean
+                description: |-
+                  With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal hold.
+                  Locks are set once the whole copy is verified.
               keepOwners:
                 type: boolean
                 description: |-
@@ -342,7 +352,9 @@ spec:
                 type: integer
                 format: int64
                 minimum: 0
-                description: 'With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30.'
+                description: |-
+                  With mode `cutover`: how long the source may keep changing after the first pass. Defaults to 30, or for a large
+                  source to three times the time that listing and comparing it takes.
                 maximum: 4294967295
               allowLeftOut:
                 type: boolean
@@ -1058,7 +1070,7 @@ spec:
               `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
               `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-              `noDelete`, `bytesPerSecond`.
+              `noDelete`, `bytesPerSecond`, `through`, `keepLocks`.
             required:
             - from
             - to
@@ -1369,6 +1381,10 @@ spec:
                     type: number
                     format: double
                     description: The minimum duration given the caps of the Links on the path; absent if none has a cap.
+                  stopSeconds:
+                    type: integer
+                    format: int64
+                    description: 'In the dry run of a cutover: about how long writers must stop once the copy is up to date.'
                   cost:
                     type: number
                     format: double
@@ -1501,16 +1517,32 @@ spec:
                         description: The cost of restoring the objects; absent if unknown. With `restoreArchived`, it is included in the plan's cost.
                     description: The objects that the source must restore before they can be copied.
                     x-kubernetes-preserve-unknown-fields: true
+                  room:
+                    type: object
+                    properties:
+                      agentBytes:
+                        type: integer
+                        format: int64
+                        description: The most that the executor's data directory needs during a pass.
+                      hubBytes:
+                        type: integer
+                        format: int64
+                        description: What each hub needs for one version.
+                    description: 'For a large source: the disk space that Fluvial''s own records of the files will take.'
+                    x-kubernetes-preserve-unknown-fields: true
                   staysBehind:
                     type: array
                     items:
                       type: string
-                    description: 'In a dry run from a whole bucket: what the bucket has that is not copied, such as old object versions.'
+                    description: 'In a dry run from a bucket: what the bucket has that is not copied, such as old object versions.'
                   serverSide:
                     type: string
                     description: |-
                       For a sync: a note on how many bytes the store copies by itself and how many go through the agent, or on what
                       `serverSide` would save.
+                  suggestion:
+                    type: string
+                    description: 'In a dry run: how much `through` would save, if a sample of the files shows that it pays.'
                   reasons:
                     type: array
                     items:
@@ -1564,6 +1596,18 @@ spec:
                     type: integer
                     format: int64
                     description: The part of `bytes` that the store copies by itself, with `serverSide`.
+                  locked:
+                    type: integer
+                    format: int64
+                    description: The objects that got a retention date or a legal hold, with `keepLocks`.
+                  wireBytes:
+                    type: integer
+                    format: int64
+                    description: 'In the result of a relay: the bytes that passed between the two agents, including listings.'
+                  savedBytes:
+                    type: integer
+                    format: int64
+                    description: 'In the result of a relay: how much less that is than the whole files that were written.'
                   comparedBytes:
                     type: integer
                     format: int64
@@ -1803,6 +1847,10 @@ spec:
                           description: The minimum duration given the caps of the Links on the path; absent if none has a cap.
                           type: number
                           format: double
+                        stopSeconds:
+                          description: 'In the dry run of a cutover: about how long writers must stop once the copy is up to date.'
+                          type: integer
+                          format: int64
                         cost:
                           description: The estimated cost of the legs and the requests; absent if it is unknown.
                           type: number
@@ -1935,8 +1983,21 @@ spec:
                               type: number
                               format: double
                           x-kubernetes-preserve-unknown-fields: true
+                        room:
+                          description: 'For a large source: the disk space that Fluvial''s own records of the files will take.'
+                          type: object
+                          properties:
+                            agentBytes:
+                              description: The most that the executor's data directory needs during a pass.
+                              type: integer
+                              format: int64
+                            hubBytes:
+                              description: What each hub needs for one version.
+                              type: integer
+                              format: int64
+                          x-kubernetes-preserve-unknown-fields: true
                         staysBehind:
-                          description: 'In a dry run from a whole bucket: what the bucket has that is not copied, such as old object versions.'
+                          description: 'In a dry run from a bucket: what the bucket has that is not copied, such as old object versions.'
                           type: array
                           items:
                             type: string
@@ -1944,6 +2005,9 @@ spec:
                           description: |-
                             For a sync: a note on how many bytes the store copies by itself and how many go through the agent, or on what
                             `serverSide` would save.
+                          type: string
+                        suggestion:
+                          description: 'In a dry run: how much `through` would save, if a sample of the files shows that it pays.'
                           type: string
                         reasons:
                           description: Why this route was chosen, and why the others were not.
@@ -1985,6 +2049,18 @@ spec:
                           format: int64
                         serverSide:
                           description: The part of `bytes` that the store copies by itself, with `serverSide`.
+                          type: integer
+                          format: int64
+                        locked:
+                          description: The objects that got a retention date or a legal hold, with `keepLocks`.
+                          type: integer
+                          format: int64
+                        wireBytes:
+                          description: 'In the result of a relay: the bytes that passed between the two agents, including listings.'
+                          type: integer
+                          format: int64
+                        savedBytes:
+                          description: 'In the result of a relay: how much less that is than the whole files that were written.'
                           type: integer
                           format: int64
                         comparedBytes:
@@ -2251,6 +2327,13 @@ spec:
                           type: integer
                           format: int64
                         description: 'For each source: how many of the bytes read may have a retrieval fee. Empty if there are none.'
+                      has_classes:
+                        type: boolean
+                        description: Whether an S3 source has objects in another storage class than the standard one.
+                      relayed_percent:
+                        type: integer
+                        format: int64
+                        description: What a relay would send of a sample of the files to write, in per cent of their size, if a sample was taken.
                     description: The data that the next pass would move, according to that estimate.
                     x-kubernetes-preserve-unknown-fields: true
                   roundTime:
@@ -2323,6 +2406,10 @@ spec:
                     type: string
                     format: date-time
                     description: When a cutover gives up.
+                  comparingSeconds:
+                    type: integer
+                    format: int64
+                    description: How long the last pass took to list and compare both ends, if the source is large.
                   result:
                     type: string
                     description: |-

@@ -537,6 +537,9 @@ spec:
                     isNetwork:
                       description: The folder is on a network file system, so other machines may see the same folder.
                       type: boolean
+                    inCopy:
+                      description: The URI of the dataset's copy in which the folder lies, once links are followed.
+                      type: string
                   x-kubernetes-preserve-unknown-fields: true
                 description: The machines and file systems on which the source folders were found.
               outside:
