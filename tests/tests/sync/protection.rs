@@ -9,6 +9,7 @@ use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 
 use super::{run, small_dataset, until_file};
 
@@ -57,12 +58,18 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     run(api, "delete storage cheap --remove-copies", 1, "rule d keeps its copy in cheap");
 
     promised("protection/follows");
-    fs::write(source.join("1"), "third").unwrap();
+    fs::write(folder.join("third"), "third").unwrap();
+    fs::rename(folder.join("third"), source.join("1")).unwrap();
     until_file(&folder.join("cheap/d/1"), "third");
     until_file(&folder.join("dear/d/1"), "third");
 
     promised("protection/damage");
-    (0..10).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
+    // All files change at once. A scan that saw only a few of the changes would let one pass copy all of them.
+    let encrypted = folder.join("encrypted");
+    fs::create_dir(&encrypted).unwrap();
+    (0..10).for_each(|n| fs::write(encrypted.join(n.to_string()), "ransom").unwrap());
+    until_rows(api, "select name from operations where finished_at is null", &[]);
+    renameat2(AT_FDCWD, &encrypted, AT_FDCWD, &source, RenameFlags::RENAME_EXCHANGE).unwrap();
     let risk = wait_for(DEADLINE, "the refusal", || {
         let risk = column(api, "select risk from datasets").concat();
         if risk.contains("if the change is meant") { Ok(risk) } else { Err(risk) }
