@@ -157,7 +157,7 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     assert!(!run(api, "dataset cat d@good:0", 1, "").contains("rotten"));
     run(api, "verify d", 1, "has lost files of version 2 (good), such as \"0\"");
     run(api, "dataset cat d@good:1", 0, "file 1");
-    assert!(!run(api, "dataset versions d@good", 0, "none").contains("source"));
+    assert!(!run(api, "dataset versions d@good", 0, "incomplete").contains("source"));
     run(api, "dataset delete d --remove-copies", 0, "deleted");
     assert_eq!(bytes_below(&up.folder().join("one")), 0);
 }
