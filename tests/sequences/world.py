@@ -145,20 +145,23 @@ class World:
 
     # Commands
 
-    def command(self, *arguments: str, harmless: bool = False, waits: bool = True) -> Result:
-        """Runs a command that Fluvial may refuse, unless it is harmless and all is calm."""
+    def command(self, *arguments: str, harmless: bool = False, waits: bool = True, patient: bool = False) -> Result:
+        """Runs a command that Fluvial may refuse, unless it is harmless and all is calm.
+
+        A step that will count a failure as a violation must be `patient`, so that a busy machine cannot cause one.
+        """
         must_succeed = harmless and self.is_calm
-        timeout = [f"--timeout={PATIENCE if must_succeed else SHORT_WAIT}s"] if waits else []
+        timeout = [f"--timeout={PATIENCE if must_succeed or patient else SHORT_WAIT}s"] if waits else []
         result = self.fleet.run(*arguments, *timeout)
         if must_succeed and not result.ok:
             raise ViolationError("a harmless command failed", f"fluvial {arguments[0]}: {result.message}")
         return result
 
-    def operation(self, *arguments: str, harmless: bool = False, kill: str = "") -> Result:
+    def operation(self, *arguments: str, harmless: bool = False, kill: str = "", patient: bool = False) -> Result:
         """Runs an operation to its end, or cancels it. `kill` names a process to kill and restart meanwhile."""
         name = f"once-{self.serial()}"
         if not kill:
-            result = self.command(*arguments, f"--name={name}", "--wait", harmless=harmless)
+            result = self.command(*arguments, f"--name={name}", "--wait", harmless=harmless, patient=patient)
         else:
             no_wait = ["--no-wait"] if arguments[0] in ("cutover", "verify") else []
             result = self.command(*arguments, f"--name={name}", *no_wait, waits=False)

@@ -191,7 +191,7 @@ class GoBackPastRot(GoBack):
         for path in rotten:
             world.write(path, b"?" * len(world.files[path]))
         wanted = {path: body for path, body in point.files.items() if path != only_kept[0] or rotten != kept}
-        result = self.go_back(world, point, intact[0], wanted, "--allow-left-out")
+        result = self.go_back(world, point, intact[0], wanted, "--allow-left-out", patient=is_sound)
         if is_sound and not result.ok:
             raise ViolationError("going back stopped at a rotten file", result.message)
         return result

@@ -208,11 +208,13 @@ class GoBack(OnDataset):
         require(intact)
         return points[-1], intact
 
-    def go_back(self, world: World, point: RestorePoint, to: Holder, wanted: Files, *options: str) -> Result:
+    def go_back(
+        self, world: World, point: RestorePoint, to: Holder, wanted: Files, *options: str, patient: bool = False
+    ) -> Result:
         dataset = self.subject(world)
         world.consent = Consent(self.dataset, current=True)
         version = f"{self.dataset}@{point.number}"
-        result = world.operation("cutover", version, f"--to={to.storage}", "--source-lost", *options)
+        result = world.operation("cutover", version, f"--to={to.storage}", "--source-lost", *options, patient=patient)
         world.is_calm, dataset.was_cut_over = False, True
         if cutover := world.fleet.get("dataset", self.dataset)["status"].get("cutover"):
             dataset.cutover = holder = source_holder(world, self.dataset, cutover)
