@@ -139,6 +139,8 @@ class World:
     def _forget(self, place: str) -> None:
         holders = [holder for _, holder in self.copies()]
         self.touched |= {it.place for it in holders if overlap(place, it.place) or overlap(place, f"{it.root}/{KEPT}")}
+        # A restore point counts on its copies even after the hub has forgotten them.
+        self.touched |= {it for point in self.restore_points for it in point.places if overlap(place, it)}
         for path in [path for path in self.files if inside(path, place)]:
             self.gone_unnoticed.add((path, self.files.pop(path)))
         self.edited_at = time.time()
