@@ -98,8 +98,8 @@ pub struct Room {
 }
 
 impl Room {
-    /// Measured with the case `huge` of the benchmark `wan`.
-    const PER_FILE: Self = Self { agent_bytes: 1000, hub_bytes: 200 };
+    /// Rounded up from the case `huge` of the benchmark `wan`, at 60,000 objects.
+    const PER_FILE: Self = Self { agent_bytes: 1000, hub_bytes: 450 };
 
     /// `None` for a source that is too small for the space to matter.
     #[must_use]
