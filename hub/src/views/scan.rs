@@ -32,7 +32,8 @@ pub(super) async fn request(
     let freshness = rescan::freshness(&dataset(&state.objects, &names.0, &names.1).await?);
     if matches!(freshness, Freshness::Scanned | Freshness::Scanning) {
         let edit = |dataset: &mut Dataset| {
-            dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), state.issuer.clock.now().to_string());
+            let request = format!("{}{}", rescan::BY_READER, state.issuer.clock.now());
+            dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), request);
             Ok(dataset.status.as_ref().map_or(0, |status| status.version))
         };
         let _ = Box::pin(versions::update(&state, Path(names.clone()), &caller, ("patch", "datasets"), &edit)).await?;

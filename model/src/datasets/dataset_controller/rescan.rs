@@ -22,6 +22,8 @@ use crate::meta::Condition;
 pub const BY_LOAD: &str = "load ";
 /// The prefix of the value of [`REQUESTED`] when a hub restore has set the annotation.
 pub const BY_HUB_RESTORE: &str = "restored-";
+/// The prefix of the value of [`REQUESTED`] when a command needs the current version, for example to tag it.
+pub const BY_READER: &str = "read ";
 /// The condition of a dataset whose sources are polled because they were empty or missing.
 pub const AWAITING_FILES: &str = "AwaitingFiles";
 /// Notifications can be lost. So after scans that listed only the notified paths, a full scan is due this long after
@@ -113,6 +115,12 @@ pub(super) fn is_requested_by_user(dataset: &Dataset) -> bool {
     let request = requested(dataset);
     dataset.status.as_ref().is_some_and(|status| status.scan.rescan_handled != request)
         && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
+}
+
+/// Whether a user has asked for the scan itself, and so accepts a source that is now empty or on another file system. A
+/// user who only tags or compares a version has not looked at the source.
+pub(super) fn accepts_any_source(dataset: &Dataset) -> bool {
+    is_requested_by_user(dataset) && !requested(dataset).starts_with(BY_READER)
 }
 
 /// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at

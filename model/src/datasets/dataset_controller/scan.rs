@@ -110,11 +110,11 @@ fn digests_at_sources(status: &DatasetStatus) -> Option<KnownDigests> {
 /// Assigns the scan to each cluster in turn, and stops at the first cluster that has not failed permanently.
 fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters: Vec<String>) -> Outcome<'a> {
     let dataset = inputs.dataset;
-    let is_by_user = rescan::is_requested_by_user(dataset);
+    let accepts_any_source = rescan::accepts_any_source(dataset);
     let (mut notes, mut is_denied) = (Vec::new(), false);
     for cluster in clusters {
         let folders = FolderCheck {
-            accepts_move: is_by_user,
+            accepts_move: accepts_any_source,
             copies: folders::copies_nearby(dataset, &cluster, inputs.clusters),
             ..folders::check(dataset, &cluster, inputs.clusters)
         };
@@ -128,7 +128,7 @@ fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters
         };
         match current {
             Some(report @ ScanReport { found: Some(version), .. }) => {
-                if version.totals.files == 0 && rescan::expects_files(dataset) && !is_by_user {
+                if version.totals.files == 0 && rescan::expects_files(dataset) && !accepts_any_source {
                     return Outcome::UnexpectedlyEmpty;
                 }
                 return Outcome::Scanned { cluster, version, report };

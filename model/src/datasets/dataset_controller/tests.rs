@@ -662,6 +662,8 @@ fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
     assert_eq!(scan(&mut world, "r", 3), ("r".into(), DatasetPhase::Bound, false), "the volume is mounted again");
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "restored-2".into());
     assert_eq!(scan(&mut world, "empty", 0), ("r".into(), DatasetPhase::Bound, true), "the hub asked, not a user");
+    world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "read now".into());
+    assert_eq!(scan(&mut world, "empty", 0), ("r".into(), DatasetPhase::Bound, true), "the user only wants a tag");
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "now".into());
     assert!(rescan::failure(&world.plan().status).is_none(), "the earlier failure is not the result of this request");
     assert_eq!(scan(&mut world, "empty", 0), ("empty".into(), DatasetPhase::Bound, false));
