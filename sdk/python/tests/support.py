@@ -81,6 +81,8 @@ class Proxy(socketserver.ThreadingTCPServer):
     """Forwards to a server on this machine after a `delay`, counts its bytes, and drops connections while `down`."""
 
     daemon_threads, request_queue_size, delay = True, 128, 0
+    # If set, the proxy goes down once, in place of passing on the reply to a request that begins with these bytes.
+    fails_after = None
 
     def __init__(self, server):
         super().__init__(("127.0.0.1", 0), None)
@@ -96,10 +98,15 @@ class Proxy(socketserver.ThreadingTCPServer):
         with suppress(OSError), socket.create_connection(self.target) as hub:
             for end in (client, hub):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            loses_reply = False
             while not self.down:
                 for source in select.select([client, hub], [], [], 0.02)[0]:
                     if self.down or not (data := source.recv(1 << 16)):
                         return
+                    if source is hub and loses_reply:
+                        self.down, self.fails_after = True, None
+                        return
+                    loses_reply |= bool(self.fails_after) and data.startswith(self.fails_after)
                     self.received += len(data) if source is hub else 0
                     if self.delay and source is client:
                         time.sleep(self.delay)

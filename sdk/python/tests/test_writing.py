@@ -7,13 +7,14 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from contextlib import ExitStack, contextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 import fsspec
 import pandas as pd
 import pytest
-from support import cli, needs_root, refusal
+from support import Proxy, cli, needs_root, refusal, until
 
 import fluvial
 from fluvial._fs import changes
@@ -270,3 +271,43 @@ def test_appends_in_a_transaction_add_up(out):
             with out.open(name, mode) as file:
                 file.write(data)
     assert (out.read_bytes("log"), out.read_bytes("new")) == (b"012", b"ab")
+
+
+@contextmanager
+def behind_a_proxy(client, s3, name):
+    """A writable dataset with the file `old`, and the proxy in front of its store."""
+    with Proxy(s3["endpoint"]) as store:
+        options = s3 | {"endpoint": store.url.replace("https", "http")}
+        dataset = client.create_dataset(name, f"s3://bucket/{client.namespace}/{name}", options=options, writable=True)
+        dataset.fs.pipe_file(dataset.url("old"), b"old")
+        yield dataset, store
+        store.down = True
+        store.shutdown()
+
+
+def test_writers_wait_out_an_outage_that_loses_the_reply_to_their_change(client, s3, tmp_path, caplog):
+    (one := tmp_path / "one").write_bytes(b"1")
+    cases = {
+        "replaced": (b"PUT /", lambda fs, url: fs.pipe_file(url("old"), b"new"), {"old": b"new"}),
+        "removed": (b"DELETE /", lambda fs, url: fs.rm_file(url("old")), {}),
+        "moved": (b"DELETE /", lambda fs, url: fs.mv(url("old"), url("new")), {"new": b"old"}),
+        "created": (
+            b"PUT /",
+            lambda fs, url: fs.put_file(one, url("new"), mode="create"),
+            {"new": b"1", "old": b"old"},
+        ),
+    }
+    with ThreadPoolExecutor(len(cases)) as pool, ExitStack() as stack:
+        running = {}
+        for name, (request, change, _) in cases.items():
+            dataset, store = stack.enter_context(behind_a_proxy(client, s3, name))
+            store.fails_after = request
+            running[name] = dataset, store, pool.submit(change, dataset.fs, dataset.url)
+        for name, (dataset, store, call) in running.items():
+            # The outage lasts until the agent has given up.
+            until(lambda name=name: any("retrying" in line and f"/{name}" in line for line in caplog.messages))
+            store.down = False
+            with fails(errno.EIO, "not known whether the change was made") if name == "created" else nullcontext():
+                call.result()
+            found = {Path(path).name: dataset.fs.cat_file(path) for path in dataset.fs.find(dataset.url(""))}
+            assert found == cases[name][2], name

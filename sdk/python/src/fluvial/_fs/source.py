@@ -4,25 +4,52 @@ from __future__ import annotations
 
 import errno
 import functools
+import logging
 import os
 import time
 import uuid
 from contextlib import suppress
 from typing import IO
 
+import httpx2
+
 from .._sync.transport import Transport
 from .._util import Json, backoff
-from ..errors import ApiError, Conflict, Unavailable
+from ..errors import AlreadyExists, ApiError, Conflict, NotFound, Unavailable
 from . import changes
 from .file import RemoteFile
 from .view import Tree, as_os_errors, read_slice
 
 # The maximum size of one request.
 PIECE_BYTES = 8 << 20
-# How long a write waits while a cutover holds it back. Mounts wait equally long.
-HOLD_SECONDS = 300
+# How long a call waits for a cutover, or for a store or an agent that is away. Mounts wait equally long.
+WAIT_SECONDS = 300
 # How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
 ATTEMPTS = 3
+# The hub answers with these statuses if a call has changed nothing, and with `UNKNOWN_OUTCOME` if it may have.
+NOT_DONE = (429, 503)
+UNKNOWN_OUTCOME = 504
+
+log = logging.getLogger("fluvial")
+
+
+class Retries:
+    """Paces the attempts of one call that fails with one of these statuses."""
+
+    def __init__(self, *codes: int) -> None:
+        self._codes, self._pauses = codes, backoff()
+        self._deadline: float | None = None
+
+    def wait_or_raise(self, error: Unavailable) -> None:
+        """Pauses before the next attempt. Raises `error` if it has another status, or if the time is up."""
+        if error.code not in self._codes:
+            raise error
+        if self._deadline is None:
+            self._deadline = time.monotonic() + WAIT_SECONDS
+            log.warning("retrying for up to %d s: %s", WAIT_SECONDS, error)
+        if time.monotonic() > self._deadline:
+            raise error
+        time.sleep(next(self._pauses))
 
 
 class Source(Tree):
@@ -43,14 +70,23 @@ class Source(Tree):
             self.stat("")
 
     def put(self, path: str, file: IO[bytes], exclusive: bool) -> None:
+        retries, attempt = Retries(UNKNOWN_OUTCOME), 1
+        unknown_outcome: Unavailable | None = None
         with as_os_errors(f"{self._url}/{path}"):
-            for attempt in range(1, ATTEMPTS + 1):
+            while True:
                 try:
                     self._record(self._upload(path, file, exclusive), path)
                     return
+                except Unavailable as error:
+                    retries.wait_or_raise(error)
+                    unknown_outcome = error
                 except Conflict as error:
+                    # The file that is in the way may be the one that an earlier attempt has stored.
+                    if unknown_outcome and isinstance(error, AlreadyExists):
+                        raise unknown_outcome from error
                     if attempt == ATTEMPTS or error.reason not in ("UploadLost", "SourceSwitched"):
                         raise
+                    attempt += 1
                     # The cutover may have copied this file to the new source already, so allow overwriting it.
                     exclusive &= error.reason != "SourceSwitched"
 
@@ -66,6 +102,8 @@ class Source(Tree):
         self._record(self._change("DELETE", "file", path), path)
 
     def rename(self, path: str, to: str) -> None:
+        # `_change` takes a missing entry for the result of an earlier attempt, so the entry must exist at first.
+        self._lstat(path)
         self._record(self._change("POST", "rename", path, to=to), path, to)
 
     def _record(self, answer: Json, *paths: str, subtree: bool = True) -> None:
@@ -74,16 +112,22 @@ class Source(Tree):
             changes.record(self.uid, self._hub, self._api, answer["change"], path, subtree=subtree)
 
     def _change(self, method: str, part: str, path: str, **query: str) -> Json:
+        retries, may_be_done = Retries(UNKNOWN_OUTCOME), False
         with as_os_errors(f"{self._url}/{path}"):
-            try:
-                return self._send(method, part, None, {"path": path, **query})
-            except Conflict as error:
-                if error.reason != "SourceSwitched":
-                    raise
-        with suppress(FileNotFoundError), as_os_errors(f"{self._url}/{path}"):
-            return self._send(method, part, None, {"path": path, **query})
-        # The path is gone from the new source: the cutover has already copied the result of the first attempt.
-        return {"change": 0}
+            while True:
+                try:
+                    return dict(self._send(method, part, None, {"path": path, **query}).json())
+                except Unavailable as error:
+                    retries.wait_or_raise(error)
+                except Conflict as error:
+                    if error.reason != "SourceSwitched":
+                        raise
+                except NotFound:
+                    if not may_be_done:
+                        raise
+                    # The path is gone, so an earlier attempt took effect. This reply has the latest change's number.
+                    return dict(self._send("POST", "scan", None, {}).json())
+                may_be_done = True
 
     def _upload(self, path: str, file: IO[bytes], exclusive: bool) -> Json:
         size, upload = file.seek(0, os.SEEK_END), {"path": path, "upload": uuid.uuid4().hex}
@@ -92,9 +136,10 @@ class Source(Tree):
             while True:
                 more = offset + PIECE_BYTES < size
                 piece = {"size": size, "exclusive": exclusive, "offset": offset, "more": more}
-                answer = self._send("PUT", "file", file.read(min(PIECE_BYTES, size - offset)), {**upload, **piece})
+                data = file.read(min(PIECE_BYTES, size - offset))
+                answer = self._send("PUT", "file", data, {**upload, **piece})
                 if not more:
-                    return answer
+                    return dict(answer.json())
                 offset += PIECE_BYTES
         except BaseException:
             if offset:
@@ -102,29 +147,28 @@ class Source(Tree):
                     self._hub.send("DELETE", f"{self._api}/source/upload", query=upload, timeout=5, retry=False)
             raise
 
-    def _send(self, method: str, part: str, data: bytes | None, query: Json) -> Json:
-        deadline, pauses = time.monotonic() + HOLD_SECONDS, backoff()
+    def _send(self, method: str, part: str, data: bytes | None, query: Json) -> httpx2.Response:
+        """Repeats a request until it is answered, unless it may have changed something."""
+        retries = Retries(*NOT_DONE, UNKNOWN_OUTCOME) if method == "GET" else Retries(*NOT_DONE)
         while True:
             try:
-                return dict(self._hub.send(method, f"{self._api}/source/{part}", data, query).json())
+                return self._hub.send(method, f"{self._api}/source/{part}", data, query)
             except Unavailable as error:
-                if error.code != 429 or time.monotonic() > deadline:
-                    raise
-            time.sleep(next(pauses))
+                retries.wait_or_raise(error)
 
     def _range(self, path: str, tag: str, start: int, end: int) -> bytes:
         parts = []
         with as_os_errors(f"{self._url}/{path}"):
             for offset in range(start, end, PIECE_BYTES):
                 query = {"path": path, "tag": tag, "offset": offset, "length": min(PIECE_BYTES, end - offset)}
-                parts.append(self._hub.send("GET", f"{self._api}/source/file", query=query).content)
+                parts.append(self._send("GET", "file", None, query).content)
         if len(data := b"".join(parts)) != end - start:
             raise OSError(errno.EIO, f"asked for {end - start} bytes and got {len(data)}", f"{self._url}/{path}")
         return data
 
     def _tree(self, path: str, **query: object) -> Json:
         with as_os_errors(f"{self._url}/{path}"):
-            return self._hub.request("GET", f"{self._api}/source/tree", path=path, **query)
+            return dict(self._send("GET", "tree", None, {"path": path, **query}).json())
 
     def _resolve(self, path: str) -> tuple[str, Json]:
         # The agent reports a link in the path as NotADirectoryError, so a missing file needs only this one request.
