@@ -405,7 +405,7 @@ fn open_files(
     let reused = reused.filter(|catalog| known_bug!(AppliedApart) || fits_log(catalog));
     let applied = reused.as_ref().and_then(|catalog| catalog.at.applied);
     let is_unneeded = |snapshot| !is_simulated() && Some(snapshot) <= applied && log.reaches(snapshot);
-    let snapshots = Snapshots::open_unverified(dir, after, is_unneeded)
+    let snapshots = Snapshots::open_unverified(dir, space.clone(), after, is_unneeded)
         .map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })?;
     let snapshots = Arc::new(snapshots);
     let catalog = match reused {

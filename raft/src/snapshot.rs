@@ -22,7 +22,7 @@ use crate::health::Health;
 use crate::marker::sync_dir;
 use crate::position::Position;
 use crate::schema::{open_reader, read_state};
-use crate::space::free_bytes;
+use crate::space::{Space, free_bytes};
 use crate::types::{LogId, Snapshot, SnapshotFile, SnapshotMeta, TypeConfig};
 
 /// A snapshot is due only after one new log entry per this many bytes of catalog. This keeps the cost of snapshots per
@@ -86,6 +86,7 @@ impl RetainedSnapshot {
 /// The snapshot directory of one node.
 pub struct Snapshots {
     dir: PathBuf,
+    space: Space,
     after: u64,
     current: Mutex<Option<RetainedSnapshot>>,
     /// Whether an immediate snapshot was requested.
@@ -103,12 +104,17 @@ pub struct Snapshots {
 impl Snapshots {
     /// Finds the newest intact snapshot in `dir` and removes leftovers from crashes.
     pub fn open(dir: &Path, after: u64) -> io::Result<Self> {
-        Self::open_unverified(dir, after, |_| false)
+        Self::open_unverified(dir, Space::default(), after, |_| false)
     }
 
     /// Like [`Self::open`], but leaves the checksum to [`Self::verify`] if the node can start without the contents of
     /// a snapshot at that position.
-    pub fn open_unverified(dir: &Path, after: u64, is_unneeded: impl Fn(LogId) -> bool) -> io::Result<Self> {
+    pub fn open_unverified(
+        dir: &Path,
+        space: Space,
+        after: u64,
+        is_unneeded: impl Fn(LogId) -> bool,
+    ) -> io::Result<Self> {
         let mut unverified = None;
         let mut kept: Vec<(RetainedSnapshot, PathBuf)> = Vec::new();
         for entry in std::fs::read_dir(dir)? {
@@ -137,6 +143,7 @@ impl Snapshots {
         }
         Ok(Self {
             dir: dir.to_owned(),
+            space,
             after,
             current: Mutex::new(current),
             forced: AtomicBool::new(false),
@@ -238,6 +245,7 @@ impl Snapshots {
         if current.as_ref().is_some_and(|current| current.entries > kept.entries) {
             return Ok(());
         }
+        let _paused = self.space.pause_measuring();
         file.persist(self.dir.join(kept.name())).map_err(|error| error.error)?;
         sync_dir(&self.dir)?;
         self.is_damaged.store(false, Ordering::Relaxed);
@@ -245,6 +253,8 @@ impl Snapshots {
             && old != kept
         {
             std::fs::remove_file(self.dir.join(old.name()))?;
+            // A journalling file system may count the space as free only once the removal is durable.
+            sync_dir(&self.dir)?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ mod volume;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
 use std::time::{Duration, Instant};
 
 use fluvial_base::health::Room;
@@ -79,6 +79,8 @@ struct Shared {
     catalog: AtomicU64,
     in_flight: AtomicU64,
     is_held_by_readers: AtomicBool,
+    /// Read during a measurement, and written while the files would mislead one.
+    measuring: RwLock<()>,
     state: Mutex<State>,
 }
 
@@ -119,13 +121,22 @@ impl Space {
 
     pub(crate) fn volume(&self) -> Option<Volume> {
         let dir = self.0.dir.as_ref()?;
-        let known = self.state().measured.filter(|(at, _)| at.elapsed() < FRESH);
-        if let Some((_, volume)) = known {
+        let known = self.state().measured;
+        let measuring = self.0.measuring.try_read();
+        let is_paused = matches!(measuring, Err(TryLockError::WouldBlock));
+        if let Some((_, volume)) = known.filter(|(at, _)| is_paused || at.elapsed() < FRESH) {
             return volume;
         }
         let volume = Volume::measure(dir, self.0.catalog.load(Ordering::Relaxed));
         self.state().measured = Some((Instant::now(), volume));
         volume
+    }
+
+    /// Keeps the present measurement until the guard is dropped. While one snapshot replaces another, the space of the old
+    /// one is neither free nor counted as reserved, and a measurement would refuse every team's writes.
+    pub(crate) fn pause_measuring(&self) -> RwLockWriteGuard<'_, ()> {
+        self.volume();
+        self.0.measuring.write().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The room on this hub's disk, if its file system reports it.
@@ -298,6 +309,21 @@ mod tests {
         assert!(space.admit_object("a", 100, 100).is_err());
         assert!(!space.admits_repair(200_000, 200_000));
         assert_eq!((0..1000).take_while(|_| space.admits_repair(100, 100)).count(), 512);
+    }
+
+    #[test]
+    fn files_are_not_measured_while_a_snapshot_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let space = Space::of(dir.path());
+        let snapshot_bytes_later = || {
+            space.state().measured.as_mut().unwrap().0 -= FRESH;
+            space.volume().unwrap().snapshot
+        };
+        let paused = space.pause_measuring();
+        std::fs::write(dir.path().join("snapshot-1-0.db"), "new").unwrap();
+        assert_eq!(snapshot_bytes_later(), 0);
+        drop(paused);
+        assert_eq!(snapshot_bytes_later(), 3);
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub struct Volume {
 impl Volume {
     /// Measures the store in `dir`. Returns `None` if the file system does not report its size.
     pub fn measure(dir: &Path, catalog: u64) -> Option<Self> {
+        // The free space is read first. Otherwise a snapshot that grows meanwhile would seem to use more than its reserve.
+        let found = nix::sys::statvfs::statvfs(dir).ok()?;
         let mut volume = Self { catalog, ..Self::default() };
         for entry in std::fs::read_dir(dir).ok()?.flatten() {
             let name = entry.file_name();
@@ -44,7 +46,6 @@ impl Volume {
             };
             *total += entry.metadata().map_or(0, |file| file.len());
         }
-        let found = nix::sys::statvfs::statvfs(dir).ok()?;
         // Some network file systems report exabytes, which must not overflow the sums.
         let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size()).min(1 << 60);
         volume.size = bytes(found.blocks());
