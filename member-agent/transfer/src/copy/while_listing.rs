@@ -30,7 +30,7 @@ use super::shared::{Listings, Run, Shared, settle};
 use super::succession::Succession;
 use super::tables::Tables;
 use super::top_modes::TopModes;
-use super::{archived, directories, locks};
+use super::{archived, directories};
 use crate::TransferError;
 use crate::backend::local::blocking;
 use crate::backend::objects::Objects;
@@ -73,9 +73,11 @@ impl CopiedEarly {
 /// The job's bucket, if the job may write before it has a plan.
 fn source_of(run: &Run) -> Option<&Objects> {
     let Run { job, ctx, sources, .. } = run;
-    let needs_plan = job.max_bytes.is_some() || ctx.max_size.is_some() || job.source_root.is_some();
+    let has_limit = job.max_bytes.is_some() || ctx.max_size.is_some();
+    // Owners and locks are checked against the listing before the first write.
+    let needs_plan = has_limit || job.source_root.is_some() || job.keeps_owners || job.keeps_locks;
     // A pass that reads everything back would read these files a second time.
-    let is_allowed = job.copies_while_listing && !needs_plan && !job.keeps_owners && !job.is_volume && !job.rereads();
+    let is_allowed = job.copies_while_listing && !needs_plan && !job.is_volume && !job.rereads();
     match &sources[..] {
         [only] if is_allowed && only.path.is_root() && matches!(job.mode, Mode::Mirror { previous: None, .. }) => {
             Objects::behind(&*only.backend)
@@ -172,9 +174,6 @@ async fn open(
 /// Makes the checks and records that a pass makes before its first write.
 async fn begin(shared: &Arc<Shared>, gate: &Gate, succession: Option<&mut Succession>) -> Result<(), TransferError> {
     let Shared { job, journal, target, .. } = &**shared;
-    if job.keeps_locks {
-        Box::pin(locks::check(shared)).await?;
-    }
     if let Some(bucket) = target.as_bucket() {
         bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
     }
