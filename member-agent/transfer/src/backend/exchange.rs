@@ -54,13 +54,16 @@ impl Reply {
 
     /// The last-modified time, which has one-second resolution.
     pub(super) fn modified_ns(&self) -> Option<i64> {
-        let time = jiff::fmt::rfc2822::parse(self.header("last-modified")?).ok()?;
-        time.timestamp().as_second().checked_mul(1_000_000_000)
+        self.time_in("last-modified")?.as_second().checked_mul(1_000_000_000)
     }
 
     /// The time of the response, by the server's clock.
     pub(super) fn date(&self) -> Option<jiff::Timestamp> {
-        jiff::fmt::rfc2822::parse(self.header("date")?).ok().map(|time| time.timestamp())
+        self.time_in("date")
+    }
+
+    fn time_in(&self, header: &str) -> Option<jiff::Timestamp> {
+        jiff::fmt::rfc2822::parse(self.header(header)?).ok().map(|time| time.timestamp())
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use super::file::{record_intents, spawn_copies};
 use super::removal;
-use super::shared::{Shared, settle};
+use super::shared::{Shared, settle_all};
 use super::steps::Owner;
 use crate::TransferError;
 use crate::gate::Permit;
@@ -122,9 +122,7 @@ pub(super) async fn write(shared: &Arc<Shared>, waves: &[Vec<RelativePath>]) -> 
         let (page, mut set) = (page.to_vec(), JoinSet::new());
         let rows = shared.blocking(move |shared| admit(shared, &page)).await?;
         spawn_copies(shared, &mut set, rows).await?;
-        while let Some(joined) = set.join_next().await {
-            settle(joined)?;
-        }
+        settle_all(&mut set).await?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use super::file::{record_intents, spawn_copies};
 use super::job::{CopyContext, CopyJob, CopyReport, Mode, Verify};
 use super::listings::{listing_file, remove_listings};
 use super::progress::{Meter, Phase};
-use super::shared::{Listings, Run, Shared, settle};
+use super::shared::{Listings, Run, Shared, settle_all};
 use super::spool::clear_spool;
 use super::succession::Succession;
 use super::tables::Tables;
@@ -106,13 +106,8 @@ pub(super) async fn run(
     let last_pass = last.map(|last| last.manifests);
     let listings = Listings { source: listing, target: at_target, last_pass, tables, source_tables, top_modes };
     let (shared, record) = Shared::new(run, flow, meter, listings)?;
-    // The recorder's loop ends only with an error. That error is the cause of any other, so it takes priority.
-    let report = tokio::select! {
-        biased;
-        Err(error) = record => Err(error),
-        report = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut(), &mut stopwatch)) => report,
-        never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
-    };
+    let work = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut(), &mut stopwatch));
+    let report = shared.supervise(record, work).await;
     remove_listings(&shared.journal, &shared.job.id);
     if report.is_ok() && !shared.job.dry_run {
         clear_spool(&shared.journal, &shared.job.id);
@@ -389,10 +384,7 @@ async fn write_rows(shared: &Arc<Shared>, obstructed: Option<bool>) -> Result<()
         created?;
         spawn_copies(shared, &mut set, files).await?;
     }
-    while let Some(joined) = set.join_next().await {
-        settle(joined)?;
-    }
-    Ok(())
+    settle_all(&mut set).await
 }
 
 /// Fails if so many files have vanished that the source was probably unmounted or deleted. A few vanished files are

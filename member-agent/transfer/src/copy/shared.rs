@@ -185,6 +185,21 @@ impl Shared {
         Ok((Arc::new(shared), record))
     }
 
+    /// Runs `work` beside the watch for bottlenecks and `record`, the loop that [`Self::new`] has returned.
+    pub(super) async fn supervise<T>(
+        &self,
+        record: impl Future<Output = Result<(), TransferError>>,
+        work: impl Future<Output = Result<T, TransferError>>,
+    ) -> Result<T, TransferError> {
+        // The recorder's loop ends only with an error. That error is the cause of any other, so it takes priority.
+        tokio::select! {
+            biased;
+            Err(error) = record => Err(error),
+            result = work => result,
+            never = self.flow.watch(|bottleneck| self.meter.limited_by(bottleneck)) => match never {},
+        }
+    }
+
     /// Runs a call that uses the listings or the journal on a blocking thread.
     pub(super) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
@@ -465,4 +480,12 @@ pub(super) fn settle<T, E: From<TransferError>>(joined: Result<Result<T, E>, tok
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(TransferError::Cancelled { op: "copy" }.into()),
     }
+}
+
+/// Waits for all tasks of the set, or for the first that fails.
+pub(super) async fn settle_all(set: &mut JoinSet<Result<(), TransferError>>) -> Result<(), TransferError> {
+    while let Some(joined) = set.join_next().await {
+        settle(joined)?;
+    }
+    Ok(())
 }

@@ -26,7 +26,7 @@ use super::file::spawn_copies;
 use super::job::{CopyJob, CopyReport, Mode, Verify};
 use super::listings::listing_file;
 use super::progress::Meter;
-use super::shared::{Listings, Run, Shared, settle};
+use super::shared::{Listings, Run, Shared, settle_all};
 use super::succession::Succession;
 use super::tables::Tables;
 use super::top_modes::TopModes;
@@ -130,12 +130,7 @@ pub(super) async fn copy(
         begin(&shared, gate, succession).await?;
         shared.with_nodes(work, Box::pin(copier.list_and_copy(source))).await
     };
-    tokio::select! {
-        biased;
-        Err(error) = record => return Err(error),
-        copied = Box::pin(copied) => copied.map_err(|error| archived::with_advice(&shared, error))?,
-        never = shared.flow.watch(|bottleneck| shared.meter.limited_by(bottleneck)) => match never {},
-    }
+    shared.supervise(record, Box::pin(copied)).await.map_err(|error| archived::with_advice(&shared, error))?;
     drop(queue);
     Queue::remove(&file);
     shared.listing.retain_reported(FileReason::MetadataDropped)?;
@@ -253,7 +248,7 @@ impl Copier<'_> {
             number += 1;
             let queue = self.queue.clone();
             let page = if self.has_page(number).await { blocking(move || Ok(queue.page(number))).await? } else { None };
-            let Some(page) = page else { return finish(&mut set).await };
+            let Some(page) = page else { return settle_all(&mut set).await };
             let after = page.after.clone();
             let rows = page.into_rows();
             passed = passed.plus(totals_of(&rows));
@@ -261,7 +256,7 @@ impl Copier<'_> {
             started += rows.len() as u64;
             spawn_copies(self.shared, &mut set, rows).await?;
             if number % PAGES_PER_CHECKPOINT == 0 {
-                finish(&mut set).await?;
+                settle_all(&mut set).await?;
                 let queue = self.queue.clone();
                 blocking(move || queue.drop_pages(number, passed)).await?;
                 // The pass tries each failed file again, so stop here if most files fail.
@@ -323,13 +318,6 @@ impl Copier<'_> {
 
 fn totals_of(rows: &[Listed]) -> Totals {
     rows.iter().fold(Totals::default(), |sum, row| sum.plus(row.entry.totals()))
-}
-
-async fn finish(set: &mut JoinSet<Result<(), TransferError>>) -> Result<(), TransferError> {
-    while let Some(joined) = set.join_next().await {
-        settle(joined)?;
-    }
-    Ok(())
 }
 
 /// The directories that must be made before these files are written, parents first.
