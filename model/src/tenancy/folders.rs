@@ -52,7 +52,10 @@ pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &st
 
 /// The copies into which a link at one of the dataset's folders could lead, on the machine of `cluster`.
 pub(crate) fn copies_nearby(dataset: &Dataset, cluster: &str, clusters: &BTreeMap<String, Cluster>) -> Vec<String> {
-    let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|_| !known(dataset).is_empty());
+    if known(dataset).is_empty() {
+        return Vec::new();
+    }
+    let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let nearby =
         homes.filter(|home| home.uri.starts_with("file://") && share_machine(&home.cluster, cluster, clusters));
     nearby.map(|home| home.uri.clone()).collect()
