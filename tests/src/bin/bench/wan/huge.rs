@@ -2,11 +2,12 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::memory_s3::{MemoryS3, Requests};
+use fluvial_tests::wait::{wait_for, wait_for_transient};
 
 use super::deployment::{CLUSTER, DATASET, Deployment, TARGET};
 use super::peers::Peer;
@@ -47,15 +48,6 @@ impl Stores {
     fn has_copied(&self, number: u64) -> bool {
         self.new.get_object(BUCKET, &key(number)).is_some()
     }
-}
-
-fn until(what: &str, mut is_done: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_done() {
-        ensure!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
 }
 
 /// The size of the files below a path. Files may come and go meanwhile.
@@ -136,7 +128,8 @@ pub(super) fn start_and_kill(run: &mut Run<'_>, files: usize) -> Result<()> {
     let start = ours.measure(|| {
         ours.create_dataset(&source, &[])?;
         ours.fluvial(&["sync", DATASET, "--to", TARGET, "--path=/", "--name=huge"], &[])?;
-        until("the first object", || stores.has_copied(0))
+        wait_for_transient(PATIENCE, "the first object", || stores.has_copied(0).then_some(()).ok_or("none is copied"));
+        Ok(())
     })?;
     run.print("first-byte", Unit::Seconds, start.seconds, Some(10.0), &note)?;
 
@@ -146,15 +139,24 @@ pub(super) fn start_and_kill(run: &mut Run<'_>, files: usize) -> Result<()> {
         listed += list;
         listed
     };
-    let first_half = ours.measure(|| until("half of the listing", || count() >= pages / 2))?;
+    let first_half = ours.measure(|| {
+        wait_for_transient(PATIENCE, "half of the listing", || match count() {
+            listed if listed >= pages / 2 => Ok(()),
+            listed => Err(format!("{listed} pages")),
+        });
+        Ok(())
+    })?;
     ours.kill_and_restart_agent();
-    let has_ended = || {
-        std::thread::sleep(Duration::from_millis(500));
-        let operation = ours.federation.api.get("datamigrate", "huge").unwrap_or_default();
-        // The last key of each page is left to the second listing.
-        operation["status"]["progress"]["filesTotal"].as_u64() > Some(files as u64 - pages)
+    let list_the_rest = || {
+        wait_for(PATIENCE, "the listing's end", || {
+            let operation = ours.federation.api.get("datamigrate", "huge").unwrap_or_default();
+            let total = operation["status"]["progress"]["filesTotal"].as_u64();
+            // The last key of each page is left to the second listing.
+            if total > Some(files as u64 - pages) { Ok(()) } else { Err(total) }
+        });
+        Ok(())
     };
-    let (second_half, agent_bytes) = with_peak_size(&agent, || ours.measure(|| until("the listing's end", has_ended)));
+    let (second_half, agent_bytes) = with_peak_size(&agent, || ours.measure(list_the_rest));
     let whole = start.and_then(first_half).and_then(second_half?);
     let extra = count().saturating_sub(pages) as f64 / pages as f64 * 100.0;
     run.print("extra-requests", Unit::Percent, extra, Some(5.0), &note)?;
