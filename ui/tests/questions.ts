@@ -89,3 +89,23 @@ pageTest('what a sync to another cloud would cost', 'datasets', async (page) => 
   await until(`select 1 where not exists (select 1 from operations where dataset = 'speech')`);
   assert.deepEqual(await query(`select * from homes where dataset = 'speech'`), []);
 });
+
+pageTest('what a large sync needs, and what a relay would save', 'datasets', async (page) => {
+  // The sample fleet has no bucket that is large enough for these figures, so they are added to the hub's plan.
+  const figures = { room: { agentBytes: 2 ** 30, hubBytes: 2 ** 29 }, stopSeconds: 40, suggestion: 'save about 9.50' };
+  await page.route('**/datamigrates/*', async (route) => {
+    if (route.request().method() !== 'GET') return route.continue();
+    const operation = (await (await route.fetch()).json()) as { status?: { plan?: object } };
+    if (operation.status?.plan) Object.assign(operation.status.plan, figures);
+    return route.fulfill({ json: operation });
+  });
+  await link(page, 'speech').click();
+  await button(page, 'Sync…').click();
+  await page.getByRole('radio', { name: 'sweden' }).check();
+  await shows(
+    panel(page, 'Plan'),
+    /About 1\.0 GiB on the disk.*512.* MiB at each hub.*stop for about 40.*save about 9\.50/,
+  );
+  await page.keyboard.press('Escape');
+  await until(`select 1 where not exists (select 1 from operations where dataset = 'speech')`);
+});

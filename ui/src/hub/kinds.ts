@@ -170,6 +170,12 @@ export interface Plan {
   reasons?: string[];
   archived?: { files?: number; bytes?: number; cost?: number };
   staysBehind?: string[];
+  /** For a large source: the disk space that Fluvial's own records of the files will take. */
+  room?: { agentBytes: number; hubBytes: number };
+  /** For a cutover: about how long writers must stop. */
+  stopSeconds?: number;
+  /** How much a relay would save. */
+  suggestion?: string;
 }
 
 export type Changes = Partial<

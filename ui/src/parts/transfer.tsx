@@ -41,7 +41,7 @@ export function changesText(changes: Changes = {}): string {
 }
 
 export function PlanDetails({ plan }: { plan: Plan }) {
-  const { archived, staysBehind, idleMonth } = plan;
+  const { archived, staysBehind, idleMonth, room, stopSeconds, suggestion } = plan;
   const legs = (plan.legs ?? []).map((leg) => ({
     what: leg.kind,
     where: place(leg.from) === place(leg.to) ? `within ${place(leg.to)}` : `${place(leg.from)} → ${place(leg.to)}`,
@@ -74,6 +74,20 @@ export function PlanDetails({ plan }: { plan: Plan }) {
           {staysBehind.map((sentence) => (
             <p>{sentence}</p>
           ))}
+        </Notice>
+      )}
+      {room && (
+        <Notice tone="idle" title="Room for the records of the files">
+          About {bytes(room.agentBytes)} on the disk of the agent of {plan.executor}, and {bytes(room.hubBytes)} at each
+          hub.
+        </Notice>
+      )}
+      {stopSeconds != null && (
+        <Notice tone="idle">Writers must stop for about {duration(stopSeconds)}, once the copy is up to date.</Notice>
+      )}
+      {suggestion && (
+        <Notice tone="idle" title="A relay would cost less">
+          {suggestion}
         </Notice>
       )}
       {idleMonth && (
