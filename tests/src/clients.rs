@@ -46,6 +46,7 @@ struct Shared {
     acknowledged: AtomicU64,
     stop: AtomicBool,
     throttled: AtomicBool,
+    has_short_history: AtomicBool,
     /// The highest revision that any client saw, set once all have stopped. Watchers run until they reach it.
     latest: AtomicU64,
 }
@@ -112,6 +113,7 @@ impl Clients {
             acknowledged: AtomicU64::new(0),
             stop: AtomicBool::new(false),
             throttled: AtomicBool::new(false),
+            has_short_history: AtomicBool::new(false),
             latest: AtomicU64::new(u64::MAX),
         });
         let made = runtime.block_on(make(&shared, &addresses[0]));
@@ -134,6 +136,12 @@ impl Clients {
     pub fn throttled(self) -> Self {
         self.shared.throttled.store(true, Ordering::Relaxed);
         self
+    }
+
+    /// Lets a watcher end when the hub says that its revision has expired. Hubs that are low on space keep only seconds of
+    /// history, which a watcher of a stopped hub can miss. The events up to then are still checked.
+    pub fn expect_short_history(&self) {
+        self.shared.has_short_history.store(true, Ordering::Relaxed);
     }
 
     /// Writes that were acknowledged so far.
@@ -312,13 +320,24 @@ async fn work(
     operations
 }
 
+/// Why a watch has ended without an error.
+enum Ending {
+    /// The hub no longer has the events after the last revision.
+    Expired,
+    Closed,
+}
+
 /// Watches all registers on one hub from a revision, resuming after disconnects.
 async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Notification>> {
     let mut notifications = vec![Vec::new(); shared.registers.len()];
     let mut last = from;
     while last < shared.latest.load(Ordering::Relaxed) {
         // Ignore errors: the next iteration resumes the watch.
-        let _ = watch_once(&shared, &address, &mut last, &mut notifications).await;
+        if let Ok(Ending::Expired) = watch_once(&shared, &address, &mut last, &mut notifications).await {
+            eprintln!("the history after revision {last} has expired at {address}");
+            assert!(shared.has_short_history.load(Ordering::Relaxed), "the hubs had no reason to drop that history");
+            break;
+        }
         tokio::time::sleep(REST).await;
     }
     notifications
@@ -329,11 +348,14 @@ async fn watch_once(
     address: &str,
     last: &mut u64,
     notifications: &mut [Vec<Notification>],
-) -> Result<()> {
+) -> Result<Ending> {
     use http_body_util::BodyExt as _;
     let path = format!("{LINKS}?watch=true&resourceVersion={last}");
     let mut connection = timeout(TIMEOUT, Connection::open(address, &shared.tls, Protocol::Http1)).await??;
     let answer = timeout(TIMEOUT, connection.begin(call(Method::GET, path, JSON, None))).await??;
+    if answer.status() == StatusCode::GONE {
+        return Ok(Ending::Expired);
+    }
     ensure!(answer.status() == StatusCode::OK, "the watch request returned {}", answer.status());
     let mut body = answer.into_body();
     let mut rest = Vec::new();
@@ -345,6 +367,9 @@ async fn watch_once(
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             let event: Value = serde_json::from_slice(&line)?;
+            if event["object"]["code"] == StatusCode::GONE.as_u16() {
+                return Ok(Ending::Expired);
+            }
             ensure!(event["type"] != "ERROR", "the watch failed: {event}");
             if event["type"] == "BOOKMARK" {
                 continue;
@@ -356,5 +381,5 @@ async fn watch_once(
             *last = revision;
         }
     }
-    Ok(())
+    Ok(Ending::Closed)
 }

@@ -32,6 +32,7 @@ fn stops_by_itself(federation: &mut Federation, hub: usize, words: &str) -> Stri
 
 /// Fills a hub's disk, with another file or the hub's own writes, then frees the space.
 fn fill(federation: &mut Federation, clients: &Clients, hub: usize, by_itself: bool) {
+    clients.expect_short_history();
     if by_itself {
         federation.disks[hub - 1].leave(4);
     } else {
@@ -49,6 +50,7 @@ fn leader_with_full_disk_steps_down_and_recovers() {
     under_fault(&mut federation, None, |federation, clients| {
         let leader = federation.leader();
         let process = federation.hub_process(leader);
+        clients.expect_short_history();
         federation.disks[leader - 1].fill();
         stops_by_itself(federation, leader, "no room");
         wait_for_new_leader(federation, other_than(leader), leader);
