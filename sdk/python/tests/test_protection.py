@@ -58,10 +58,11 @@ def test_directories_stand_for_datasets_and_storages(client, source, tmp_path):
 
     rule = client.protect("two", datasets=source, copies=2, storages=[tmp_path / "one/copy", f"{tmp_path}/two/copy"])
     assert rule.protected == 1 and (tmp_path / "two/copy/readme").read_text() == "corrected"
+    # Otherwise the rule may copy the next file, and erasing it would have to wait for another pass.
+    rule.delete()
     (source / "private").write_text("private")
     had_it = dataset.tag("with-private").number
     (source / "private").unlink()
     assert dataset.erase("private", timeout=60) == [had_it] and dataset.at("with-private").ls() == dataset.ls()
-    rule.delete()
     (second,) = [copy["storage"] for copy in dataset.refresh().copies if copy["uri"].endswith("two/copy")]
     assert len(dataset.remove_copy(second).copies) == 1 and not (tmp_path / "two/copy/readme").exists()
