@@ -197,7 +197,8 @@ def move_in_git(top):
     for command in ("init -q --template=", "add .", "mv old new", "commit -qm moved", "fsck --strict"):
         subprocess.run([*git, *command.split()], check=True)
     assert subprocess.check_output([*git, "ls-files"]) == b"new/train.py\n"
-    shutil.rmtree(top / ".git")
+    error = outcome(shutil.rmtree, top / ".git")
+    assert not error, f"{error}, and these are left: {[str(path) for path in top.rglob('*')]}"
 
 
 def through_mount(judge, mount, seed, worker, seconds):
