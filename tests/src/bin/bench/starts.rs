@@ -57,7 +57,14 @@ fn outdate_rows(data_dir: &Path) -> Result<()> {
     Ok(fs::write(seal, json!({ "bytes": file.metadata()?.len(), "crc32c": crc32c }).to_string())?)
 }
 
+/// The hub's other databases have seals too.
 fn find_seal(directory: &Path) -> Option<PathBuf> {
-    let mut paths = fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path());
-    paths.find_map(|path| if path.extension().is_some_and(|it| it == "seal") { Some(path) } else { find_seal(&path) })
+    let is_of_catalog = |name: &str| name.starts_with("catalog-") && name.ends_with(".seal");
+    fs::read_dir(directory).ok()?.flatten().find_map(|entry| {
+        if entry.file_name().to_str().is_some_and(is_of_catalog) {
+            Some(entry.path())
+        } else {
+            find_seal(&entry.path())
+        }
+    })
 }
