@@ -24,7 +24,7 @@ from .view import Tree, as_os_errors, read_slice
 PIECE_BYTES = 8 << 20
 # How long a call waits for a cutover, or for a store or an agent that is away. Mounts wait equally long.
 WAIT_SECONDS = 300
-# How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
+# How many times a change is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
 ATTEMPTS = 3
 # The hub answers with these statuses if a call has changed nothing, and with `UNKNOWN_OUTCOME` if it may have.
 NOT_DONE = (429, 503)
@@ -112,7 +112,9 @@ class Source(Tree):
             changes.record(self.uid, self._hub, self._api, answer["change"], path, subtree=subtree)
 
     def _change(self, method: str, part: str, path: str, **query: str) -> Json:
-        retries, may_be_done = Retries(UNKNOWN_OUTCOME), False
+        retries = Retries(UNKNOWN_OUTCOME)
+        attempt = 1
+        may_be_done = False
         with as_os_errors(f"{self._url}/{path}"):
             while True:
                 try:
@@ -120,8 +122,9 @@ class Source(Tree):
                 except Unavailable as error:
                     retries.wait_or_raise(error)
                 except Conflict as error:
-                    if error.reason != "SourceSwitched":
+                    if attempt == ATTEMPTS or error.reason != "SourceSwitched":
                         raise
+                    attempt += 1
                 except NotFound:
                     if not may_be_done:
                         raise
