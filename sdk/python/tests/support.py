@@ -123,6 +123,17 @@ class Proxy(socketserver.ThreadingTCPServer):
         threading.Thread(target=recover, daemon=True).start()
 
 
+@contextmanager
+def behind_a_proxy(client, s3, name):
+    """A writable dataset in a bucket, and the proxy in front of its store."""
+    with Proxy(s3["endpoint"]) as store:
+        options = s3 | {"endpoint": store.url.replace("https", "http")}
+        url = f"s3://bucket/{client.namespace}/{name}"
+        yield client.create_dataset(name, url, options=options, writable=True), store
+        store.down = True
+        store.shutdown()
+
+
 class Files:
     """A PyTorch dataset."""
 

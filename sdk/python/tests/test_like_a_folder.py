@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 import workload
-from support import Proxy, needs_root
+from support import behind_a_proxy, needs_root
 
 SEED = os.environ.get("FLUVIAL_SEED") or str(random.SystemRandom().randrange(1 << 32))
 SECONDS = float(os.environ.get("FLUVIAL_SECONDS", "0"))
@@ -51,12 +51,8 @@ def target(request, client, tmp_path):
     if request.param == "folder":
         yield client.create_dataset("out", tmp_path / "source", writable=True), None
         return
-    options = request.getfixturevalue("s3")
-    with Proxy(options["endpoint"]) as store:
-        options = options | {"endpoint": store.url.replace("https", "http")}
-        yield client.create_dataset("out", f"s3://bucket/{client.namespace}", options=options, writable=True), store
-        store.down = True
-        store.shutdown()
+    with behind_a_proxy(client, request.getfixturevalue("s3"), "out") as dataset_and_store:
+        yield dataset_and_store
 
 
 def run(work, judge, place):

@@ -14,7 +14,7 @@ from pathlib import Path
 import fsspec
 import pandas as pd
 import pytest
-from support import Proxy, cli, needs_root, refusal, until
+from support import behind_a_proxy, cli, needs_root, refusal, until
 
 import fluvial
 from fluvial._fs import changes
@@ -273,18 +273,6 @@ def test_appends_in_a_transaction_add_up(out):
     assert (out.read_bytes("log"), out.read_bytes("new")) == (b"012", b"ab")
 
 
-@contextmanager
-def behind_a_proxy(client, s3, name):
-    """A writable dataset with the file `old`, and the proxy in front of its store."""
-    with Proxy(s3["endpoint"]) as store:
-        options = s3 | {"endpoint": store.url.replace("https", "http")}
-        dataset = client.create_dataset(name, f"s3://bucket/{client.namespace}/{name}", options=options, writable=True)
-        dataset.fs.pipe_file(dataset.url("old"), b"old")
-        yield dataset, store
-        store.down = True
-        store.shutdown()
-
-
 def test_writers_wait_out_an_outage_that_loses_the_reply_to_their_change(client, s3, tmp_path, caplog):
     (one := tmp_path / "one").write_bytes(b"1")
     cases = {
@@ -301,6 +289,7 @@ def test_writers_wait_out_an_outage_that_loses_the_reply_to_their_change(client,
         running = {}
         for name, (request, change, _) in cases.items():
             dataset, store = stack.enter_context(behind_a_proxy(client, s3, name))
+            dataset.fs.pipe_file(dataset.url("old"), b"old")
             store.fails_after = request
             running[name] = dataset, store, pool.submit(change, dataset.fs, dataset.url)
         for name, (dataset, store, call) in running.items():
