@@ -1,9 +1,13 @@
 //! Copies between buckets through a relay that the user has chosen.
 
-use fluvial_tests::federation::Up;
-use fluvial_tests::memory_s3::MemoryS3;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fluvial_tests::federation::{Api, DEADLINE, Up};
+use fluvial_tests::memory_s3::{MemoryS3, Verdict};
 use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
 use super::run;
@@ -35,6 +39,12 @@ fn two_clouds(old: &MemoryS3, new: &str) -> Up {
     up
 }
 
+fn wire_and_saved(api: &Api, operation: &str) -> [u64; 2] {
+    let query = format!("select wire_bytes, saved_bytes from operations where name = '{operation}'");
+    let rows = api.query(&query).unwrap();
+    ["wire_bytes", "saved_bytes"].map(|column| rows[0][column].as_u64().unwrap())
+}
+
 #[test]
 fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
     promised("routes/through");
@@ -43,29 +53,54 @@ fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
     let (old, new) = (MemoryS3::start(), MemoryS3::start());
     let up = two_clouds(&old, &new.endpoint());
     let api = &up.api;
-    let numbers = |name: &str| {
-        let rows = api.query(&format!("select wire_bytes, saved_bytes from operations where name = '{name}'")).unwrap();
-        ["wire_bytes", "saved_bytes"].map(|column| rows[0][column].as_u64().unwrap())
-    };
     run(api, "sync text --to new --dry-run", 0, "--through near would send about");
     assert!(!run(api, "sync noise --to new --dry-run", 0, "pull by far").contains("--through"));
     run(api, "sync text --to new --through nowhere --wait", 1, "there is no cluster nowhere");
 
     run(api, "sync text --to new --through near --name text --wait", 0, "on the wire");
-    let [wire, saved] = numbers("text");
+    let [wire, saved] = wire_and_saved(api, "text");
     assert!(wire * 3 < saved, "{wire} on the wire, {saved} saved");
     assert_eq!(new.get_object("new", "text/7.csv"), old.get_object("old", "text/7.csv"));
 
     run(api, "sync noise --to new --through near --name whole --wait", 0, "1 added");
-    assert!(matches!(numbers("whole"), [wire, 0] if wire >= LARGE as u64));
+    assert!(matches!(wire_and_saved(api, "whole"), [wire, 0] if wire >= LARGE as u64));
     let mut changed = tree::bytes(1, LARGE);
     changed[LARGE / 2..][..LARGE / 100].fill(7);
     old.put_object("old", "noise/large", &changed);
     run(api, "sync noise --to new --through near --name chunks --wait", 0, "1 changed");
-    let [wire, saved] = numbers("chunks");
+    let [wire, saved] = wire_and_saved(api, "chunks");
     assert!(wire < LARGE as u64 / 10 && wire + saved == LARGE as u64, "{wire} on the wire, {saved} saved");
     assert!(new.get_object("new", "noise/large").unwrap() == changed);
     run(api, "cutover noise --to new --through near", 0, "source and copy are equal");
+}
+
+#[test]
+fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
+    const SIZE: u64 = 20 << 20;
+    promised("migrations/relay-savings");
+    let has_all_parts = Arc::new(AtomicBool::new(false));
+    let is_open = Arc::new(AtomicBool::new(false));
+    let gate = (has_all_parts.clone(), is_open.clone());
+    let new = MemoryS3::start_with_gate(move |request| {
+        let (has_all_parts, is_open) = &gate;
+        let completes = request.method == "POST" && request.uri.query().is_some_and(|query| query.contains("uploadId"));
+        has_all_parts.fetch_or(completes, Ordering::Relaxed);
+        if completes && !is_open.load(Ordering::Relaxed) { Verdict::Hold } else { Verdict::Pass }
+    });
+    let old = MemoryS3::start();
+    let up = two_clouds(&old, &new.endpoint());
+    let api = &up.api;
+    old.put_object("old", "noise/large", &tree::bytes(2, SIZE as usize));
+
+    run(api, "sync noise --to new --through near --name paused", 0, "");
+    wait_for(DEADLINE, "all parts", || has_all_parts.load(Ordering::Relaxed).then_some(()).ok_or("some are missing"));
+    run(api, "op pause paused", 0, "");
+    api.wait_until("datamigrate", "paused", "/status/phase", |phase| phase == "Paused");
+    is_open.store(true, Ordering::Relaxed);
+    run(api, "op resume paused", 0, "");
+    run(api, "op wait paused", 0, "20.00MiB transferred");
+    let [wire, saved] = wire_and_saved(api, "paused");
+    assert!(wire < SIZE && saved == 0, "{wire} on the wire, {saved} saved");
 }
 
 #[test]

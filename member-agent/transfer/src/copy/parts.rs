@@ -54,8 +54,7 @@ impl Shared {
             let number = part.number as usize;
             let length = part_length(file.size, part_size, number);
             if let Some(slot) = parts.get_mut(number) {
-                self.meter.reused(0, length);
-                self.meter.parts_reused.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                self.meter.part_reused(length);
                 *slot = Some(part);
             }
         }

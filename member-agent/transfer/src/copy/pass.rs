@@ -214,7 +214,7 @@ async fn plan_and_apply(
     }
     if let Some(relay) = shared.sources.iter().find_map(|mount| mount.backend.as_relay()) {
         changes.wire_bytes = relay.wire_bytes();
-        changes.saved_bytes = shared.meter.written.load(Ordering::Relaxed).saturating_sub(changes.wire_bytes);
+        changes.saved_bytes = shared.meter.saved_by_relay(changes.wire_bytes);
     }
     if job.mode == Mode::Check {
         if !job.is_read_only() {

@@ -65,6 +65,8 @@ pub(super) struct Meter {
     pub(super) copied: AtomicU64,
     pub(super) reused: AtomicU64,
     pub(super) parts_reused: AtomicU64,
+    /// The size of those parts.
+    resumed: AtomicU64,
     /// Bytes copied server-side in this run.
     pub(super) server_side: AtomicU64,
     /// Bytes taken from the previous copy by this run.
@@ -85,6 +87,7 @@ impl Meter {
             copied: AtomicU64::new(0),
             reused: AtomicU64::new(0),
             parts_reused: AtomicU64::new(0),
+            resumed: AtomicU64::new(0),
             server_side: AtomicU64::new(0),
             unchanged: AtomicU64::new(0),
             written: AtomicU64::new(0),
@@ -133,6 +136,18 @@ impl Meter {
     pub(super) fn reused(&self, files: u64, bytes: u64) {
         self.reused.fetch_add(bytes, Ordering::Relaxed);
         self.add(files, bytes);
+    }
+
+    /// Counts a part of an unfinished file that an earlier run has written.
+    pub(super) fn part_reused(&self, bytes: u64) {
+        self.parts_reused.fetch_add(1, Ordering::Relaxed);
+        self.resumed.fetch_add(bytes, Ordering::Relaxed);
+        self.reused(0, bytes);
+    }
+
+    /// How much less a relay has sent than this run has written. The parts of earlier runs are no saving.
+    pub(super) fn saved_by_relay(&self, wire_bytes: u64) -> u64 {
+        self.written.load(Ordering::Relaxed).saturating_sub(self.resumed.load(Ordering::Relaxed) + wire_bytes)
     }
 
     pub(super) fn copied(&self, bytes: u64) {
