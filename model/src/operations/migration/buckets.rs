@@ -3,7 +3,7 @@
 
 use crate::archive::{BucketSettings, CLASS_OF_SOURCE};
 use crate::display::human_bytes;
-use crate::kinds::DataMigrateSpec;
+use crate::kinds::{DataMigrateSpec, Dataset};
 use crate::protocol::desired::Endpoint;
 use crate::protocol::report::PassResult;
 use crate::routing::route::Route;
@@ -46,6 +46,17 @@ pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) 
         None => format!("only cluster {} reaches the source", route.relay.as_ref()?.cluster),
     };
     Some(format!("--keep-locks needs an agent that reaches the source and the target over S3, but {why}"))
+}
+
+/// Why a repeated cutover cannot honour `keepLocks`: the dataset no longer reads the source that has the locks.
+pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> Option<String> {
+    spec.keep_locks.then(|| {
+        format!(
+            "no locks were set now: if the first cutover lacked --keep-locks, run `fluvial cutover {} --undo`, and then \
+             this cutover again",
+            dataset.metadata.name
+        )
+    })
 }
 
 /// Describes, for a plan, what the sources of an estimate have that will not be copied.

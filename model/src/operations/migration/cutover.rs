@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{follow, going_back, location, mirror, old_sources, protection, readers, relocation, rules, start};
+use super::{
+    buckets, follow, going_back, location, mirror, old_sources, protection, readers, relocation, rules, start,
+};
 use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, is_proof, reserved_in};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
@@ -54,8 +56,9 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         && location::target_uri(operation, dataset, storage)
             .is_ok_and(|uri| uri.to_string() == cutover.source.mount_point)
     {
-        state.status.passes.result =
-            Some(format!("the dataset has read from {} since {:.0}", cutover.source.mount_point, cutover.time));
+        let mut result = format!("the dataset has read from {} since {:.0}", cutover.source.mount_point, cutover.time);
+        result.extend(buckets::too_late_for_locks(&operation.spec, dataset).map(|why| format!("; warning: {why}")));
+        state.status.passes.result = Some(result);
         return await_scan(state);
     }
     if let Some(storage) = state.storage()

@@ -6,7 +6,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure};
 use super::running::interrupt_mirror;
 use super::start::{self, Request};
-use super::{cheapest, follow, location, location_sync, preconditions, protection, rules};
+use super::{buckets, cheapest, follow, location, location_sync, preconditions, protection, rules};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::operation::RequestedScan;
@@ -32,6 +32,11 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     {
         let message =
             format!("{uri} has been the dataset's source since {:.0}, so nothing is copied to it", cutover.time);
+        if spec.mode == MigrateMode::Cutover
+            && let Some(why) = buckets::too_late_for_locks(spec, dataset)
+        {
+            return state.fail(Reason::CutOver, &format!("{message}; {why}"));
+        }
         let has_arrived = spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
         return state.finish(
             if has_arrived { OperationPhase::Complete } else { OperationPhase::Failed },
