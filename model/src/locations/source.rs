@@ -26,11 +26,16 @@ pub fn asked_filter(request: &LocationRequest) -> SourceFilter {
     SourceFilter { include: request.include.clone(), exclude, follow_links: request.follow_links }
 }
 
-/// The filter that a user has given a dataset.
-fn filter_of(dataset: &Dataset) -> SourceFilter {
-    let mut filter = dataset.sources().first().map(Mount::filter).unwrap_or_default();
+/// The filter that a user has given a source, without the pattern that Fluvial adds.
+pub(crate) fn given_filter(source: &Mount) -> SourceFilter {
+    let mut filter = source.filter();
     filter.exclude.retain(|pattern| *pattern != own_files());
     filter
+}
+
+/// The filter that a user has given a dataset.
+fn filter_of(dataset: &Dataset) -> SourceFilter {
+    dataset.sources().first().map(given_filter).unwrap_or_default()
 }
 
 /// Whether a command changes a rule of this dataset and gives no filter, which then stays like the rule's settings.

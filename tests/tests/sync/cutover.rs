@@ -17,7 +17,10 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     run(api, "verify d --old-source", 1, "NotCutOver");
-    run(api, "cutover d --to one", 0, "run `fluvial verify d --old-source`");
+    // Fluvial adds this pattern by itself to a source that contains a Storage.
+    run(api, "dataset set-source d --exclude .fluvial-versions/ --wait", 0, "");
+    let said = run(api, "cutover d --to one", 0, "run `fluvial verify d --old-source`");
+    assert!(!said.contains("patterns"), "{said}");
     fs::write(mirror.join("0"), "the new source moves on").unwrap();
     run(api, "verify d --old-source", 0, "10 files, 0 of them read");
     fs::write(source.join("1"), "file 1").unwrap();
@@ -50,7 +53,8 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     run(api, "sync d --to one --path / --wait", 0, "");
     run(api, "dataset set-source d --exclude *.tmp --wait", 0, "the next pass of a sync removes");
     write("theirs/file");
-    run(api, "cutover d --to one", 0, "left out of the dataset: \"theirs\"");
+    let said = run(api, "cutover d --to one", 0, "left out of the dataset: \"theirs\"");
+    assert!(said.contains("the patterns still apply"), "{said}");
     ["2027/a", "new.tmp", "_catalog/all/audit", ".fluvial-versions/a/b"].into_iter().for_each(write);
     // More than a cutover can exclude.
     (0..101).for_each(|n| write(&format!("new-{n}")));

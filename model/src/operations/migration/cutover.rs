@@ -21,6 +21,7 @@ use crate::display::first_paths;
 use crate::file_report::FileReason;
 use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
+use crate::locations::given_filter;
 use crate::place::is_within;
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -363,7 +364,8 @@ fn describe(
     if !notes.is_empty() {
         notes.push(format!("see `fluvial op report {operation}`"));
     }
-    if dataset.spec.mounts.iter().any(|mount| !mount.include.is_empty() || !mount.exclude.is_empty()) {
+    let mut filters = dataset.spec.mounts.iter().map(given_filter);
+    if filters.any(|filter| !filter.include.is_empty() || !filter.exclude.is_empty()) {
         notes.push(
             "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
         );
