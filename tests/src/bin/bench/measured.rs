@@ -14,8 +14,8 @@ use crate::footprint::cpu_seconds;
 
 /// Memory poll interval. The kernel tracks the peak, so only growth just before exit can be missed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Timeout for one run.
-const LIMIT: Duration = Duration::from_secs(600);
+/// Timeout for one run. A peer needs more than ten minutes to copy a million objects.
+const LIMIT: Duration = Duration::from_hours(1);
 
 /// One run's resource usage.
 #[derive(Debug, Clone, Copy, Default)]
