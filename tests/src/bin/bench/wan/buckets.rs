@@ -122,7 +122,7 @@ fn compare(
         }
     }
     if workload.is_small() {
-        first.print(run, Some(1.1))?;
+        first.print(run, Some(1.0))?;
         again.print(run, Some(1.0))
     } else {
         first.print(run, Some(1.0))?;

@@ -45,7 +45,7 @@ pub(super) fn first(run: &mut Run<'_>, workload: Workload) -> Result<()> {
             workload.compare(&source, &target)?;
         }
     }
-    results.print(run, Some(1.5))
+    results.print(run, Some(1.0))
 }
 
 /// Measures how soon a follower copies one change. The baseline is the same with a hundredth of the files, which should

@@ -74,5 +74,5 @@ pub(super) fn local_again(run: &mut Run<'_>, workload: Workload) -> Result<()> {
             changed.compare(&source, &target)?;
         }
     }
-    results.print(run, Some(1.5))
+    results.print(run, None)
 }
