@@ -59,13 +59,14 @@ fn locks_and_classes_are_kept_once_the_copy_is_verified() {
     assert!(!run(api, copy, 0, "5 unchanged").contains(" locked,"));
 
     old.put_with("old/d/free", &compliance, b"no longer free");
-    run(api, "cutover d --to locked --keep-locks", 0, "source and copy are equal");
+    let said = run(api, "cutover d --to locked --keep-locks", 0, "source and copy are equal");
+    assert!(!said.contains("Object Lock"), "{said}");
     assert_eq!(shown(&new, &copied("free"))[0], "COMPLIANCE");
 
     // A cutover that has forgotten the option is not mended by repeating it, but by the advice that this gives.
     run(api, "cutover d --undo", 0, "");
     old.put_with("old/d/late", &compliance, b"late");
-    run(api, "cutover d --to locked", 0, "source and copy are equal");
+    run(api, "cutover d --to locked", 0, "warning: s3://old/d has Object Lock");
     run(api, "cutover d --to locked --keep-locks", 1, "run `fluvial cutover d --undo`");
     assert_eq!(shown(&new, &copied("late"))[0], "");
     run(api, "cutover d --undo", 0, "");

@@ -59,6 +59,21 @@ pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> O
     })
 }
 
+/// Warnings for a cutover whose sources have locks that the copy lacks.
+pub(super) fn lost_locks(spec: &DataMigrateSpec, result: &PassResult) -> Vec<String> {
+    if spec.keep_locks || spec.common.dry_run {
+        return Vec::new();
+    }
+    let locked = result.buckets.iter().filter(|(_, settings)| settings.object_lock == Some(true));
+    let warning = |uri| {
+        format!(
+            "{uri} has Object Lock, and this cutover has copied no retention dates or legal holds; between S3 stores, \
+             undo it and cut over with --keep-locks to keep them"
+        )
+    };
+    locked.map(|(uri, _)| warning(uri)).collect()
+}
+
 /// Describes, for a plan, what the sources of an estimate have that will not be copied.
 pub(super) fn stays_behind(spec: &DataMigrateSpec, estimate: &PassResult) -> Vec<String> {
     let of_bucket = |(uri, settings): &(String, BucketSettings)| {

@@ -1,5 +1,6 @@
 //! ③ Finds problems that programs reading a copy would have after a cutover, even though its files equal the source's.
 
+use super::buckets;
 use super::context::State;
 use super::rules::{self, DELETE_FOREIGN};
 use crate::display::first_paths;
@@ -9,8 +10,8 @@ use crate::protocol::report::PassResult;
 use crate::reason::Reason;
 use crate::transfer::Changes;
 
-/// Records what a pass before the switch has found: the tables, and warnings about files that refer to the old
-/// location.
+/// Records what a pass before the switch has found: the tables, and warnings about locks and about files that refer
+/// to the old location.
 pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) {
     if let Some(tables) = &result.tables {
         state.status.tables.clone_from(tables);
@@ -22,7 +23,7 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
     if let Some(found) = &result.warnings {
         state.status.warnings.clone_from(found);
     }
-    let mut own = Vec::new();
+    let mut own = buckets::lost_locks(spec, result);
     if !spec.relocate_tables {
         own.extend(iceberg_warning(state, work, result));
         own.extend(rules::table_problems(state).map(|it| format!("these tables may still need the old place: {it}")));

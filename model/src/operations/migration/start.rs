@@ -354,6 +354,9 @@ fn relocation_step(state: &State<'_>) -> Option<Relocation> {
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
     let (operation, metadata) = (state.inputs.operation, &request.dataset.metadata);
     let (reads_own_sources, is_check) = (route.source.root.is_none(), request.task == Task::Check);
+    let relocation = if is_check { None } else { relocation_step(state) };
+    // The passes of a cutover that look for problems with tables also look for locks that it would leave behind.
+    let warns_of_locks = relocation.is_some() && !operation.spec.keep_locks;
     let pass = Pass {
         number: state.status.passes.ended + 1,
         task: request.task.clone(),
@@ -377,9 +380,9 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         imports_kept: false,
         comparison: None,
         restore: if is_check { None } else { operation.spec.restore_archived },
-        describes_buckets: operation.spec.common.dry_run && reads_own_sources,
+        describes_buckets: (operation.spec.common.dry_run || warns_of_locks) && reads_own_sources,
         samples: false,
-        relocation: if is_check { None } else { relocation_step(state) },
+        relocation,
         bytes_per_second: operation.spec.bytes_per_second,
         location: location_sync::pass(operation, request.dataset),
         without_lost: state.status.passes.lost.as_ref().filter(|_| !is_check).map(|report| report.rows_root.clone()),
