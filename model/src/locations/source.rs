@@ -27,10 +27,19 @@ pub fn asked_filter(request: &LocationRequest) -> SourceFilter {
 }
 
 /// The filter that a user has given a source, without the pattern that Fluvial adds.
-pub(crate) fn given_filter(source: &Mount) -> SourceFilter {
+fn given_filter(source: &Mount) -> SourceFilter {
     let mut filter = source.filter();
     filter.exclude.retain(|pattern| *pattern != own_files());
     filter
+}
+
+fn has_patterns(filter: &SourceFilter) -> bool {
+    !filter.include.is_empty() || !filter.exclude.is_empty()
+}
+
+/// Whether a user has given a source any patterns.
+pub(crate) fn has_given_patterns(source: &Mount) -> bool {
+    has_patterns(&given_filter(source))
 }
 
 /// The filter that a user has given a dataset.
@@ -189,8 +198,7 @@ pub(super) fn selects_all(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 }
 
 fn bypasses_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
-    let has_patterns = |filter: SourceFilter| !filter.include.is_empty() || !filter.exclude.is_empty();
-    has_patterns(filter_of(dataset)) && !has_patterns(asked_filter(inputs.request))
+    has_patterns(&filter_of(dataset)) && !has_patterns(&asked_filter(inputs.request))
 }
 
 /// Whether a source contains, or is about to contain, the directory of a Storage with Fluvial's own files.

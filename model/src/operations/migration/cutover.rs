@@ -21,7 +21,7 @@ use crate::display::first_paths;
 use crate::file_report::FileReason;
 use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
-use crate::locations::given_filter;
+use crate::locations::has_given_patterns;
 use crate::place::is_within;
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -364,8 +364,7 @@ fn describe(
     if !notes.is_empty() {
         notes.push(format!("see `fluvial op report {operation}`"));
     }
-    let mut filters = dataset.spec.mounts.iter().map(given_filter);
-    if filters.any(|filter| !filter.include.is_empty() || !filter.exclude.is_empty()) {
+    if dataset.spec.mounts.iter().any(has_given_patterns) {
         notes.push(
             "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
         );
