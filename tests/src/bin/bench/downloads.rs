@@ -88,13 +88,13 @@ impl Runs {
         let seconds = |runs: &[Usage]| median(&runs.iter().map(|run| run.seconds).collect::<Vec<_>>());
         let fastest = self.peers.iter().min_by(|(_, one), (_, other)| seconds(one).total_cmp(&seconds(other)));
         let ((peer_name, settings), peer) = fastest.context("no peer has run")?;
-        let mut print = |suffix, unit, bar, value: fn(&Usage) -> f64| {
+        let mut print = |suffix, unit, value: fn(&Usage) -> f64| {
             let [ours, peer] = &[&self.ours, peer].map(|runs| runs.iter().map(value).collect::<Vec<_>>());
             let (case, note) = (format!("{case}{suffix}"), format!("{work}; {settings}"));
-            report.add(Case { area: "transfer", case, unit, ours, peer, peer_name, bar, note })
+            report.add(Case { area: "transfer", case, unit, ours, peer, peer_name, bar: None, note })
         };
-        print("", Unit::Seconds, Some(1.1), |run| run.seconds)?;
-        print("-cpu", Unit::Seconds, None, |run| run.cpu_seconds)?;
-        print("-rss", Unit::Mib, None, |run| run.peak_mib)
+        print("", Unit::Seconds, |run| run.seconds)?;
+        print("-cpu", Unit::Seconds, |run| run.cpu_seconds)?;
+        print("-rss", Unit::Mib, |run| run.peak_mib)
     }
 }

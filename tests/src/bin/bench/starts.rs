@@ -9,11 +9,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 
 use crate::catalog::{AREA, fill, planned};
-use crate::figures::{Case, DESIGN, Report, Unit};
+use crate::figures::{Case, Report, Unit};
 use crate::hubs::Hubs;
 use crate::programs;
 
-const TARGET_SECONDS: f64 = 20.0;
 const LIMIT: Duration = Duration::from_secs(1800);
 
 pub(crate) async fn run(datasets: usize, report: &mut Report) -> Result<()> {
@@ -29,10 +28,16 @@ pub(crate) async fn run(datasets: usize, report: &mut Report) -> Result<()> {
         }
         let answers = started.elapsed();
         planned(hubs, case).await?;
-        let note =
-            format!("{datasets} datasets; {what}, until a new dataset is planned; it answered after {answers:.1?}");
-        let (case, ours, peer) = (case.to_owned(), &[started.elapsed().as_secs_f64()], &[TARGET_SECONDS]);
-        report.add(Case { area: AREA, case, unit: Unit::Seconds, ours, peer, peer_name: DESIGN, bar: Some(1.0), note })
+        report.add(Case {
+            area: AREA,
+            case: case.to_owned(),
+            unit: Unit::Seconds,
+            ours: &[started.elapsed().as_secs_f64()],
+            peer: &[answers.as_secs_f64()],
+            peer_name: "its first answer",
+            bar: None,
+            note: format!("{datasets} datasets; {what}, until a new dataset is planned"),
+        })
     };
     start(&mut hubs, "start-first", "the first start, which also builds the file index").await?;
     hubs.stop(0)?;

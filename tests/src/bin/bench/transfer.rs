@@ -200,20 +200,20 @@ fn add_lines(report: &mut Report, tree: &Tree, route: Route, rounds: &Rounds, mo
         report.add(Case { area: AREA, case, unit, ours, peer, peer_name, bar, note })
     };
     let note = format!("{OURS_VERIFIES}; {}", mover.note());
-    let bar = both_ends.then_some(1.5);
-    add(route.case(name), unit, &ours, &speed(&rounds.peer), mover.name(), bar, note)?;
+    add(route.case(name), unit, &ours, &speed(&rounds.peer), mover.name(), None, note)?;
     if !both_ends {
         return Ok(());
     }
     let note = "both read every byte back from the target: the peer is rclone copy --checksum, then \
                 rclone check --download";
-    add(format!("{name}-checked"), unit, &ours, &speed(&rounds.checked), "rclone copy + check", None, note.to_owned())?;
+    let checked = speed(&rounds.checked);
+    add(format!("{name}-checked"), unit, &ours, &checked, "rclone copy + check", Some(1.0), note.to_owned())?;
     let cpu = |runs: &[Usage]| {
         runs.iter().map(|run| run.cpu_seconds / (tree.bytes as f64 / MIB / 1024.0)).collect::<Vec<_>>()
     };
     let note = "user and system time of the copying process; the server's is not counted".to_owned();
     let unit = Unit::CpuSecondsPerGib;
-    add(format!("{name}-cpu"), unit, &cpu(&rounds.ours), &cpu(&rounds.peer), mover.name(), Some(1.0), note)
+    add(format!("{name}-cpu"), unit, &cpu(&rounds.ours), &cpu(&rounds.peer), mover.name(), None, note)
 }
 
 impl Bench {

@@ -121,11 +121,10 @@ fn compare(
             measure(peer.name(), &sync, &sync)?;
         }
     }
+    first.print(run, Some(1.0))?;
     if workload.is_small() {
-        first.print(run, Some(1.0))?;
         again.print(run, Some(1.0))
     } else {
-        first.print(run, Some(1.0))?;
         first.print_share(run, workload, shape, (workload.mib() >= LONG_COPY_MIB).then_some(0.95))
     }
 }
