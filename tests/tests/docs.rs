@@ -109,19 +109,24 @@ fn section<'a>(page: &'a str, title: &str) -> &'a str {
 #[test]
 fn readme_figures_are_those_of_the_benchmarks() {
     let [readme, benchmarks] = ["README.md", "docs/benchmarks.md"].map(|page| prose(&repo_root().join(page)));
-    // The source of each figure, in the README's order: the area, the case (`Case` and `Query` are headers) and the column.
+    // The source of each figure, in the README's order: the area, the case (`Case` is a header) and the column.
     let sources = [
+        ("wan", "time", 1),
+        ("wan", "memory", 1),
+        ("wan", "time", 2),
+        ("wan", "time", 3),
+        ("wan", "memory", 3),
+        ("transfer", "large", 1),
+        ("transfer", "large-checked", 2),
+        ("transfer", "large", 2),
         ("hub", "write-64", 1),
         ("hub", "write-64", 0),
         ("hub", "write-64", 2),
         ("hub", "write-64-grpc", 2),
         ("hub", "leader-kill", 1),
         ("fleet", "Case", 0),
-        ("catalog", "Query", 0),
-        ("catalog", "indexed-p99", 1),
-        ("transfer", "large", 1),
-        ("transfer", "large-checked", 2),
-        ("transfer", "large", 2),
+        ("catalog", "Case", 0),
+        ("catalog", "indexed-p99", 2),
     ];
     let measured = sources.map(|(area, case, column)| {
         let row = section(&benchmarks, area).lines().find(|line| line.starts_with(&format!("| {case} ")));
