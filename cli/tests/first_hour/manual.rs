@@ -205,11 +205,11 @@ fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
 }
 
 #[test]
-fn the_operations_manual_runs_as_pasted() {
+fn the_guide_to_maintaining_hubs_runs_as_pasted() {
     let etcd = Etcd::start(1, true);
     etcd.wait();
     let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| etcd.file(name).display().to_string());
-    let mut script = blocks("docs/guides/operations.md");
+    let mut script = blocks("docs/guides/maintaining-hubs.md");
     // An agent and a hub get SIGHUP early on, and must last until the manual stops them.
     let started = script.iter().position(|block| block.contains("agent=$!")).unwrap();
     let hangup = "until fluvial cluster list | grep Ready; do sleep 0.1; done\nkill -HUP $agent $hub3\n";
