@@ -4,7 +4,7 @@
 
 use fluvial_base::backends::{self, Capabilities, Store};
 
-use super::checksum::Crc;
+use super::checksum::{CRC_HEADER, Crc, parse_crc};
 use super::names::{refused_by_azure, refused_by_oss_and_gcs};
 use crate::access::credentials::Cloud;
 use crate::backend::attributes::{HEADER_PUNCTUATION, HeaderNames, Limits};
@@ -53,8 +53,8 @@ pub(super) struct Dialect {
     /// Whether a directory's marker object stores the directory's mode. Any key that ends with exactly one `/` is then
     /// a marker.
     pub(super) has_directory_modes: bool,
-    /// Whether the request chooses the CRC algorithm. The store may then refuse or ignore the CRC, so a write is
-    /// verified only if the store echoes the CRC and has rejected a wrong one.
+    /// Whether the request chooses the CRC algorithm, with S3's headers `x-amz-checksum-*`. The store may then refuse
+    /// or ignore the CRC, so a write is verified only if the store echoes the CRC and has rejected a wrong one.
     pub(super) negotiates_crc: bool,
     /// Whether a store may unpack an object with `Content-Encoding: gzip` unless the request accepts that.
     pub(super) may_unpack: bool,
@@ -116,6 +116,15 @@ pub(super) struct S3Api {
     /// Whether listings omit the state of restores unless asked for it, and always omit the tier within
     /// Intelligent-Tiering.
     pub(super) hides_restores: bool,
+    /// Whether a store other than AWS itself may list the metadata of objects on request, as MinIO does.
+    pub(super) may_list_metadata: bool,
+    /// Whether an ETag is the MD5 of the object or, after a multipart upload, the MD5 of its parts' MD5s. Equal ETags
+    /// then prove a server-side copy.
+    pub(super) has_md5_etags: bool,
+    /// The header of a response that has the value of [`Dialect::crc`].
+    pub(super) crc_header: &'static str,
+    /// Parses the value of `crc_header`.
+    pub(super) parse_crc: fn(&str) -> Option<u64>,
     /// The query that reads the bucket's object lock, and the text in the answer that shows that the lock is on.
     pub(super) lock: (&'static str, &'static str),
     /// The largest object that one request copies.
@@ -124,12 +133,21 @@ pub(super) struct S3Api {
     pub(super) copy_source_prefix: &'static str,
     /// Whether a copy keeps the attributes of its source unless it is given others.
     pub(super) copies_attributes: bool,
+    /// The name and value of the header that gives a copy the request's tags instead of those of its source.
+    pub(super) tagging_directive: (&'static str, &'static str),
+    /// Whether `tagging_directive` is sent even if neither the source nor the copy is known to have tags.
+    pub(super) always_replaces_tags: bool,
 }
 
 impl Dialect {
     /// The details of the store's S3 API, for the requests of [`super::s3`].
     pub(super) fn s3_api(&self) -> &S3Api {
         self.s3_api.as_ref().expect("only a dialect with S3's API is opened with its service")
+    }
+
+    /// [`S3Api::has_md5_etags`], or false for a store without S3's API.
+    pub(super) fn has_md5_etags(&self) -> bool {
+        self.s3_api.as_ref().is_some_and(|api| api.has_md5_etags)
     }
 }
 
@@ -174,10 +192,16 @@ pub(super) static S3: Dialect = Dialect {
         encodes_listings: true,
         may_list_by_markers: true,
         hides_restores: true,
+        may_list_metadata: true,
+        has_md5_etags: true,
+        crc_header: CRC_HEADER,
+        parse_crc,
         lock: ("object-lock", ">Enabled<"),
         max_copy_bytes: MAX_SERVER_SIDE_COPY_BYTES,
         copy_source_prefix: "",
         copies_attributes: true,
+        tagging_directive: ("x-amz-tagging-directive", "REPLACE"),
+        always_replaces_tags: false,
     }),
 };
 
@@ -222,10 +246,16 @@ pub(super) static OSS: Dialect = Dialect {
         encodes_listings: false,
         may_list_by_markers: false,
         hides_restores: false,
+        may_list_metadata: false,
+        has_md5_etags: false,
+        crc_header: "x-oss-hash-crc64ecma",
+        parse_crc: |text| text.parse().ok(),
         lock: ("worm", "<WormId>"),
         max_copy_bytes: MAX_COPY_WITHOUT_PARTS,
         copy_source_prefix: "/",
         copies_attributes: false,
+        tagging_directive: ("x-oss-tagging-directive", "Replace"),
+        always_replaces_tags: true,
     }),
 };
 

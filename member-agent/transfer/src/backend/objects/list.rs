@@ -29,7 +29,8 @@ impl Objects {
     /// Lists with [`Detail::Tags`]. If the store also lists a file's metadata, the file gets its full entry, and its
     /// revision as its tag.
     pub(crate) async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let may_be_minio = self.dialect.negotiates_crc && !listing::shows_restores(&self.client);
+        let may_list_metadata = self.dialect.s3_api.as_ref().is_some_and(|api| api.may_list_metadata);
+        let may_be_minio = may_list_metadata && !listing::shows_restores(&self.client);
         self.client.lists_metadata.store(may_be_minio, Ordering::Relaxed);
         self.selector.select(found, |found| self.list_tree(Wanted::WhateverIsListed, found)).await
     }
@@ -210,7 +211,9 @@ impl Objects {
     /// Removes all objects below the prefix. A key that no request can name fails the call, but only after the other
     /// objects are removed.
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
-        let (mut cursor, mut directories, mut left) = (Some(String::new()), Vec::new(), None);
+        let mut cursor = Some(String::new());
+        let mut directories = Vec::new();
+        let mut left = None;
         let delete = |key: String| async move { self.service.delete(&key).await };
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();

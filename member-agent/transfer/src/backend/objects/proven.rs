@@ -72,7 +72,7 @@ impl Objects {
         let (object, part_size) = tokio::join!(self.service.stat_with_crc(&key), self.part_size(&key, listed));
         let is_readable = |it: &Object| it.is_file() && it.archive.is_none() && it.tag() == *listed;
         let Some(object) = if_possible(object)?.filter(is_readable) else { return Ok(None) };
-        let has_md5 = self.dialect.negotiates_crc && is_md5_tag(listed) && !object.has_opaque_etag;
+        let has_md5 = self.dialect.has_md5_etags() && is_md5_tag(listed) && !object.has_opaque_etag;
         let checksum = match (part_size?, object.crc) {
             _ if has_md5 && !object.version.contains('-') => Checksum::Md5,
             (Some(size), _) if has_md5 => Checksum::Md5OfParts(size),
@@ -85,7 +85,7 @@ impl Objects {
     /// The size of the parts in which an S3 object was uploaded. It is the size of the first part, if that is
     /// consistent with the number of parts.
     async fn part_size(&self, key: &str, listed: &Tag) -> Result<Option<u64>, TransferError> {
-        if !self.dialect.negotiates_crc {
+        if !self.dialect.has_md5_etags() {
             return Ok(None);
         }
         let Some((version, size)) = listed.version_and_size() else {

@@ -36,7 +36,8 @@ struct Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         let (Some(id), Ok(runtime)) = (self.id.take(), tokio::runtime::Handle::try_current()) else { return };
-        let (client, key) = (self.client.clone(), std::mem::take(&mut self.key));
+        let client = self.client.clone();
+        let key = std::mem::take(&mut self.key);
         runtime.spawn(async move {
             if let Err(error) = multipart::abort(&client, &key, &id).await {
                 tracing::warn!(error = &error as &dyn std::error::Error, "failed to abort an unfinished copy");
@@ -84,7 +85,8 @@ impl Copying<'_> {
     /// Adds the headers that name the copy's source, and a timeout. The store may be silent while it copies, which is
     /// assumed to take at most a second per MiB.
     fn sourced<'r>(&self, mut request: Request<'r>, bytes: u64) -> Request<'r> {
-        let (vendor, slash) = (self.client.dialect.vendor, self.client.dialect.s3_api().copy_source_prefix);
+        let vendor = self.client.dialect.vendor;
+        let slash = self.client.dialect.s3_api().copy_source_prefix;
         if !self.source.version.is_empty() {
             request = request.header(format!("{vendor}copy-source-if-match"), format!("\"{}\"", self.source.version));
         }
@@ -101,17 +103,18 @@ impl Copying<'_> {
             request = request.header("x-amz-checksum-algorithm", "CRC64NVME");
         }
         let Some(attributes) = attributes else { return request.creating(true).send().await };
-        if !client.dialect.s3_api().copies_attributes {
-            request = request.header("x-oss-tagging-directive", "Replace");
-        } else if source.has_tags || !attributes.tags.is_empty() {
-            request = request.header("x-amz-tagging-directive", "REPLACE");
+        let api = client.dialect.s3_api();
+        if api.always_replaces_tags || source.has_tags || !attributes.tags.is_empty() {
+            let (name, value) = api.tagging_directive;
+            request = request.header(name, value);
         }
         let request = request.header(format!("{}metadata-directive", client.dialect.vendor), "REPLACE");
         Ok(request.create(attributes).await?.reply)
     }
 
     async fn in_parts(&self, attributes: &Attributes, with_crc: bool) -> Result<Reply, TransferError> {
-        let (size, limits) = (self.source.size, self.client.dialect.parts);
+        let size = self.source.size;
+        let limits = self.client.dialect.parts;
         let step = (size / CONCURRENT_PARTS as u64).clamp(limits.smallest, PART_BYTES).max(size.div_ceil(limits.most));
         let copied = self.upload(attributes, with_crc, (step, CONCURRENT_PARTS), |_| true).await?;
         copied.ok_or_else(|| self.client.lost_upload(self.key))
@@ -155,9 +158,11 @@ impl Copying<'_> {
     }
 
     async fn copy_parts(&self, upload: &str, step: u64, at_once: usize) -> Result<Vec<Receipt>, TransferError> {
-        let (client, size) = (self.client, self.source.size);
+        let client = self.client;
+        let size = self.source.size;
         let copies = stream::iter(0..size.div_ceil(step)).map(|number| async move {
-            let (start, end) = (number * step, size.min((number + 1) * step));
+            let start = number * step;
+            let end = size.min((number + 1) * step);
             let request = self.sourced(multipart::part(client, self.key, upload, number), end - start);
             let range = format!("bytes={start}-{}", end - 1);
             let reply = request.header(format!("{}copy-source-range", client.dialect.vendor), range).send().await?;

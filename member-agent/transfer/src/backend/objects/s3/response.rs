@@ -2,7 +2,7 @@
 
 use crate::backend::Attributes;
 use crate::backend::exchange::{Reply, element, unescaped};
-use crate::backend::objects::checksum::{CRC_HEADER, parse_crc};
+use crate::backend::objects::checksum::parse_crc;
 use crate::backend::objects::client::Client;
 use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{Created, Object, unquoted};
@@ -14,11 +14,8 @@ pub(super) const TIERING: &str = "INTELLIGENT_TIERING";
 pub(super) const RESTORED: &str = "ongoing-request=\"false\"";
 
 fn crc_of(client: &Client, reply: &Reply) -> Option<u64> {
-    if client.dialect.negotiates_crc {
-        parse_crc(reply.header(CRC_HEADER)?)
-    } else {
-        reply.header("x-oss-hash-crc64ecma")?.parse().ok()
-    }
+    let api = client.dialect.s3_api();
+    (api.parse_crc)(reply.header(api.crc_header)?)
 }
 
 /// An object's storage class, unless it is the standard one.
@@ -28,7 +25,8 @@ pub(in crate::backend::objects) fn class_of(reply: &Reply) -> Option<String> {
 
 pub(super) fn object(client: &Client, key: &str, reply: &Reply) -> Object {
     let header = |name: &str| reply.header(&format!("{}{name}", client.dialect.vendor));
-    let (object, restore) = (Object::from_headers(key, reply, client.dialect), header("restore"));
+    let object = Object::from_headers(key, reply, client.dialect);
+    let restore = header("restore");
     let archive = reply.header("x-amz-archive-status").map(str::to_owned).or(object.archive);
     let is_restored = restore.is_some_and(|state| state.contains(RESTORED));
     let storage_class = class_of(reply).filter(|_| client.options.keeps_classes);
