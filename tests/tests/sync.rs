@@ -20,6 +20,7 @@ mod rules;
 mod server_side;
 mod tables;
 mod through;
+mod versions;
 mod volumes;
 mod writers;
 

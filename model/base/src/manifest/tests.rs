@@ -358,3 +358,23 @@ fn a_directory_without_a_recorded_mode_keeps_its_encoding() {
     }
     assert!(decode(&page(&[3, 0xed, 3])).is_err(), "mode 755 has only one valid encoding");
 }
+
+#[test]
+fn the_root_changes_with_the_path_and_with_each_attribute_of_an_entry() {
+    let plain = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
+    let entries = [
+        ("a", Entry::File(plain)),
+        ("b", Entry::File(plain)),
+        ("a", Entry::File(File { size: 2, ..plain })),
+        ("a", Entry::File(File { mtime_ns: 2, ..plain })),
+        ("a", Entry::File(File { mode: 0o600, ..plain })),
+        ("a", Entry::File(File { digest: Some(Digest::of(b"1")), ..plain })),
+        ("a", Entry::File(File { digest: Some(Digest::of(b"2")), ..plain })),
+        ("a", Entry::Symlink { target: "x".to_owned() }),
+        ("a", Entry::Symlink { target: "y".to_owned() }),
+    ];
+    let roots = entries.map(|(name, entry)| build(&Tree::from([(path(name), entry)]), &mut Blocks::new()).root);
+    for (at, root) in roots.iter().enumerate() {
+        assert!(!roots[..at].contains(root), "entry {at} has the root of an earlier one");
+    }
+}

@@ -239,8 +239,10 @@ mod tests {
         assert_eq!((on_hub.dataset(), on_hub.spec.parallelism), (Some(("n", "set-a")), None));
         assert_eq!(on_hub.target(), Some("west"));
         assert_eq!(on_hub.writes_to(), Ok(vec![Target::Storage("west")]));
-        on_hub.spec.mode = MigrateMode::Move;
-        assert!(on_hub.writes_to().is_err());
+        for mode in [MigrateMode::Move, MigrateMode::Cutover] {
+            on_hub.spec.mode = mode;
+            assert!(on_hub.writes_to().is_err(), "{mode:?}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Operations of several passes, with agents that know them.
 
 mod buckets;
+mod cutovers;
 mod following;
 
 use super::*;
@@ -139,6 +140,17 @@ fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     run.wait(31);
     assert_eq!(run.step(Some(failed("Unreachable", true))).0, OperationPhase::Failed);
     assert!(run.known().homes.iter().all(|home| home.state == HomeState::Ready));
+}
+
+#[test]
+fn a_first_sync_names_its_copy_after_the_dataset() {
+    for (namespace, expected) in [("default", "s3://bucket/x/d"), ("team", "s3://bucket/x/team.d")] {
+        let mut world = world();
+        world.operation.spec.mode = MigrateMode::Sync;
+        world.dataset.metadata.namespace = namespace.to_owned();
+        let uri = location::target_uri(&world.operation, &world.dataset, &world.storages["st"]).unwrap();
+        assert_eq!(uri.to_string(), expected);
+    }
 }
 
 #[test]
