@@ -191,7 +191,7 @@ fn the_first_steps_and_the_command_line_guide_run_as_pasted() {
     minio.create_bucket("tour");
     let mut script = blocks("docs/getting-started/first-steps.md");
     let stop = script.pop().unwrap();
-    script[0] += "diff -r photos disk/photos\nrm -r ~/.local/share/fluvial\n";
+    script[0] += "diff -r photos disk/photos\ndiff -r photos shelf/photos\nrm -r ~/.local/share/fluvial\n";
     script.extend(blocks("docs/guides/cli.md"));
     script.extend([read("cli/tests/first_hour/after-the-tour.sh"), stop, read("cli/tests/first_hour/defaults.sh")]);
     let variables = [
@@ -237,14 +237,24 @@ fn the_guide_survives_a_lost_cloud() {
     run(script + "trap - EXIT\ndiff -r west/sales west/spare/sales || diff -r east/photos west/spare/photos\n", &[]);
 }
 
+/// The two examples of the guide to going back. Each ends by stopping its fleet.
+fn examples_of_going_back() -> [String; 2] {
+    let script = commands("docs/guides/going-back.md");
+    let examples: Vec<String> =
+        script.split_inclusive("fluvial down\n").map(|example| format!("{example}trap - EXIT\n")).collect();
+    examples.try_into().unwrap()
+}
+
 #[test]
 fn the_guide_gets_a_file_back_and_erases_another() {
-    run(commands("docs/guides/going-back.md") + "trap - EXIT\n", &[]);
+    let [one_file, _] = examples_of_going_back();
+    run(one_file, &[]);
 }
 
 #[test]
 fn the_guide_goes_back_from_a_damaged_source() {
-    run(commands("docs/guides/damaged-source.md") + "trap - EXIT\n", &[]);
+    let [_, damaged_source] = examples_of_going_back();
+    run(damaged_source, &[]);
 }
 
 #[test]
