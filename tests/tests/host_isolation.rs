@@ -174,3 +174,31 @@ fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
     assert_eq!(u64::from_str_radix(capabilities.trim(), 16).unwrap() & (1 << 21), 0, "it must not have CAP_SYS_ADMIN");
     run(admin, &format!("unmount {at}/mount -n other"));
 }
+
+#[test]
+fn a_users_job_that_runs_as_root_sees_no_closed_path_and_has_few_privileges() {
+    const SYS_PTRACE: u64 = 1 << 19;
+    const SYS_ADMIN: u64 = 1 << 21;
+    const MKNOD: u64 = 1 << 27;
+    let mut fleet = Federation::start(1, &[]);
+    let top = fleet.folder().to_owned();
+    let at = top.display();
+    mark(&top, &["home/.ssh/key", "home/notes", "ours/file"]);
+    fleet.agent_environment.push(("HOME".to_owned(), format!("{at}/home")));
+    fleet.member_arguments = vec!["--process-user=root".to_owned()];
+    fleet.add_member("a");
+    let user = &editor(&fleet.api, &top);
+    run(user, &format!("dataset create own --mount {at}/ours --wait"));
+
+    let script = format!(
+        "grep -ls marker {at}/home/notes {at}/home/.ssh/key; readlink /proc/self/ns/ipc; \
+         grep -E '^(CapEff|NoNewPrivs):' /proc/self/status | cut -f2"
+    );
+    let output = job_output(user, "looks", &script);
+    let lines: Vec<&str> = output.lines().collect();
+    let [readable, ipc_namespace, capabilities, no_new_privileges] = lines[..] else { panic!("{output}") };
+    assert_eq!(readable, format!("{at}/home/notes"));
+    assert_ne!(Path::new(ipc_namespace), fs::read_link("/proc/self/ns/ipc").unwrap());
+    assert_eq!(u64::from_str_radix(capabilities, 16).unwrap() & (SYS_PTRACE | SYS_ADMIN | MKNOD), 0);
+    assert_eq!(no_new_privileges, "1");
+}

@@ -373,3 +373,17 @@ async fn a_scan_has_the_data_of_each_commit_that_it_has() {
     let files: Vec<_> = entries.filter(|(_, entry)| !entry.is_directory()).map(|(path, _)| path.to_string()).collect();
     assert_eq!(files, ["t/_delta_log/1.json", "t/_delta_log/2.json", "t/a", "t/b", "t/c"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removals_count_against_the_limit_if_the_table_loses_its_newest_commit() {
+    let data = "+t/data/a.lance +t/data/b.lance +t/data/c.lance +t/data/d.lance";
+    for (lost_version, is_stopped) in [(1, false), (2, true)] {
+        // Neither manifest names a data file, so either of them would explain the removals.
+        let lake = Lake::synced(&format!("{data} +t/_versions/1.manifest +t/_versions/2.manifest")).await;
+        lake.change(&format!("{} -t/_versions/{lost_version}.manifest", data.replace('+', "-")));
+        let mode = Mode::Mirror { previous: None, rules: MirrorRules::default() };
+        let report = lake.run(CopyJob { mode, ..lake.job() }, lake.bench.context(), |_, _| true).await.unwrap();
+        assert_eq!(report.stopped_by.is_some(), is_stopped, "{report:?}");
+        assert_eq!(lake.bench.path("mirror/t/data/a.lance").exists(), is_stopped);
+    }
+}

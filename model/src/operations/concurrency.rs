@@ -92,6 +92,16 @@ mod tests {
         assert_eq!(Vec::from_iter(reasons.keys()), ["3"], "it waits for b, and holds no slot at a");
     }
 
+    #[test]
+    fn among_equal_priorities_the_oldest_goes_first() {
+        let created_at = |uid: &'static str, second: i64| QueuedOperation {
+            created: Timestamp::from_second(second).ok(),
+            ..waiting(uid, 0, &["a"])
+        };
+        let reasons = queue_reasons([], vec![created_at("1", 20), created_at("2", 10)], |_| Some(1));
+        assert_eq!(Vec::from_iter(reasons.keys()), ["1"]);
+    }
+
     proptest! {
         /// Starts operations one by one, as the planner does, until none can start.
         #[test]

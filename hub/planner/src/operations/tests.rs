@@ -78,6 +78,29 @@ async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
 }
 
 #[tokio::test]
+async fn neither_a_lower_limit_nor_a_higher_priority_stops_a_running_operation() {
+    let directory = tempfile::tempdir().unwrap();
+    let context = context_in(directory.path()).await;
+    let objects = context.objects.clone();
+    let write = async |op| objects.txn(Txn { ops: vec![op], ..Txn::default() }).await.unwrap();
+    let put = async |probe: DataProbe| write(Op::Put { key: probe.key(), value: probe.to_bytes().unwrap() }).await;
+    let limit_to = async |max: u32| {
+        let cluster = Cluster::new("", "a", ClusterSpec { max_operations: Some(max), ..ClusterSpec::default() });
+        write(Op::Put { key: cluster.key(), value: cluster.to_bytes().unwrap() }).await
+    };
+    limit_to(2).await;
+    put(probe("first", json!({}))).await;
+    put(probe("second", json!({}))).await;
+    run_controller(&context).await;
+
+    limit_to(1).await;
+    put(probe("urgent", json!({ "priority": 9 }))).await;
+    let informer = run_controller(&context).await;
+    let is_running = |name: &str| informer.work_of(name).any(|assigned| matches!(assigned.work, Work::Load(_)));
+    assert_eq!(["first", "second", "urgent"].map(is_running), [true, true, false]);
+}
+
+#[tokio::test]
 async fn work_in_more_clusters_than_a_transaction_holds_is_unassigned() {
     let directory = tempfile::tempdir().unwrap();
     let context = context_in(directory.path()).await;

@@ -595,3 +595,25 @@ fn move_keeps_a_home_that_holds_a_source() {
     let (cluster, work) = world.started();
     assert_eq!(step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).dataset.unwrap().homes[0], old);
 }
+
+#[test]
+fn a_move_keeps_a_synced_copy_and_one_that_had_far_more_files() {
+    // The new copy has two files.
+    for (mirror, files, max_delete, expected) in [
+        (false, 2, None, HomeState::Removing),
+        (true, 2, None, HomeState::Ready),
+        (false, 4, None, HomeState::Removing),
+        (false, 5, None, HomeState::Ready),
+        (false, 5, Some(3), HomeState::Removing),
+        (false, 3, Some(0), HomeState::Ready),
+    ] {
+        let mut world = world();
+        world.operation.spec.mode = MigrateMode::Move;
+        let (cluster, work) = world.started();
+        world.operation.spec.max_delete = max_delete;
+        world.dataset.status.as_mut().unwrap().homes.push(Home { files, mirror, ..home("elsewhere", "older") });
+        let homes = step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).dataset.unwrap().homes;
+        let state = homes.iter().find(|home| home.storage == "elsewhere").map(|home| home.state);
+        assert_eq!(state, Some(expected), "mirror: {mirror}, files: {files}, limit: {max_delete:?}");
+    }
+}

@@ -287,3 +287,22 @@ fn a_users_job_waits_for_a_grant_and_does_not_start_if_lending_begins_first() {
     played.lend_on("*");
     assert_eq!((played.step().1.as_str(), played.assigned), ("IdentityNotLent", None));
 }
+
+#[test]
+fn a_job_fails_if_its_results_cannot_be_listed() {
+    // No cluster has ever listed the dataset, so none can scan it now.
+    let mut process = Fixture::new(json!({}));
+    process.dataset.spec.access_modes = vec!["ReadWriteMany".to_owned()];
+    process.write_tokens.insert("d".to_owned(), "mounted".to_owned());
+    process.step();
+    process.mounted(DatasetMountPhase::Mounted);
+    process.step();
+    process.write_tokens.insert("d".to_owned(), "written".to_owned());
+    process.set_report(ProcessPhase::Done, "");
+    assert_eq!(process.step().1, "ListingResults");
+    process.now += SignedDuration::from_mins(4);
+    assert_eq!(process.step().1, "ListingResults");
+    process.now += SignedDuration::from_mins(2);
+    let (phase, reason, _) = process.step();
+    assert_eq!((phase, reason.as_str()), (OperationPhase::Failed, "ResultsNotListed"));
+}

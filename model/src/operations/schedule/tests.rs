@@ -269,3 +269,26 @@ fn a_failed_run_is_a_problem_until_one_completes() {
         assert_eq!(played.status.problem, None);
     }
 }
+
+#[test]
+fn a_paused_schedule_starts_no_run_and_only_the_latest_runs_are_kept() {
+    let minute = |number: i64| at(1_000_000_000 + number * 60);
+    let trigger = Trigger { history_limit: Some(2), ..Trigger::default() };
+    let mut played = Fixture::new("Cron", "* * * * *", &trigger);
+    played.reconcile(minute(0), &[]);
+    let mut started = Vec::new();
+    for number in 1..=4 {
+        started.push(format!("{NAME}-{}", played.reconcile(minute(number), &[]).unwrap().as_second()));
+        played.end_all(minute(number));
+    }
+    let paused = crate::kinds::CommonSpec {
+        pause: true,
+        policy: "Cron".to_owned(),
+        schedule: "* * * * *".to_owned(),
+        trigger: Some(trigger),
+        ..Default::default()
+    };
+    played.repetition = paused.repetition().unwrap();
+    assert_eq!(played.reconcile(minute(5), &[]), None);
+    assert_eq!(played.runs.into_keys().collect::<Vec<_>>(), started[2..]);
+}
