@@ -1,8 +1,27 @@
 //! Implements [`CopyJob::server_side`](super::CopyJob::server_side): the store itself copies those files of a mirror
-//! whose copies it can verify. The agent never reads these files, so they get no digest.
+//! whose copies it can verify.
+//!
+//! If source and target are in one store, a transfer through the agent downloads and uploads every byte only to compute
+//! its digest. A server-side copy avoids that, but the file gets no digest unless the manifest or the journal has one
+//! already. Manifests and kept versions then know the file only by its path, size and time.
+//!
+//! [`Shared::copy_in_store`] takes these steps for each file:
+//!
+//! 1. It asks the store for the listed version of the source's object, and for a checksum that can prove a copy.
+//!    `backend/objects/proven.rs` explains the proof.
+//! 2. It decides whether the file can be recorded without being read ([`can_record`]), and whether the kept versions
+//!    have another object with the same path, size and time.
+//! 3. It sets aside the file that the copy will replace, if a kept version needs that.
+//! 4. If the copy may use a multipart upload, it records a placeholder in the journal, so that a run after a crash
+//!    aborts the upload.
+//! 5. It has the store copy the object, and records the file as done once the checksums match.
 //!
 //! Invariant: a file without a digest never has the path, size and time of a file with another checksum that the mirror
 //! has or has set aside. Nothing would tell the two apart, so such a file is transferred through the agent.
+//!
+//! The copy is only a shortcut. If step 1 or 2 rules it out, or the store refuses it or does not prove it, the file is
+//! transferred through the agent. An unproven copy may have replaced the target's file by then, so that file is not
+//! reused. A job that reads everything again makes no such copies, and a file with an unfinished upload resumes it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,6 +48,15 @@ pub(super) enum Copied {
     Known,
 }
 
+/// Whether the object `found` can be recorded without being read. `listed` is its entry in a manifest, if the pass
+/// copies a given version. `replaced` is the mirror's entry for the path, unless that is known to have the same contents.
+fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, replaced: Option<&Entry>) -> bool {
+    let is_as_listed = listed.is_none_or(|entry| entry.without_digest() == Entry::File(found));
+    let looks_unchanged =
+        matches!(replaced, Some(Entry::File(old)) if old.size == found.size && old.mtime_ns == found.mtime_ns);
+    is_as_listed && (digest.is_some() || !looks_unchanged)
+}
+
 impl Shared {
     /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
     /// plans can call it.
@@ -36,7 +64,8 @@ impl Shared {
         if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
             return None;
         }
-        let (source, target) = (&*self.sources.get(row.mount)?.backend, Objects::behind(&*self.target)?);
+        let source = &*self.sources.get(row.mount)?.backend;
+        let target = Objects::behind(&*self.target)?;
         let source = KeptVersion::behind(source).map_or(source, KeptVersion::copy);
         (matches!(row.entry, Entry::File(_)) && target.proves_copies_from(Objects::behind(source)?)).then_some(target)
     }
@@ -68,10 +97,8 @@ impl Shared {
         };
         let found = self.flow.request(Step::Source, find).await.map_err(|error| self.source_error(error))?;
         let Some((backend, tag, source)) = found else { return Ok(None) };
-        let (Some(from), Some(file)) = (Objects::behind(&*backend), self.file_to_copy(row, source.file(), candidates))
-        else {
-            return Ok(None);
-        };
+        let Some(from) = Objects::behind(&*backend) else { return Ok(None) };
+        let Some(file) = self.file_to_copy(row, source.file(), candidates) else { return Ok(None) };
         if let Some(keeper) = self.keeper.as_ref().filter(|_| file.digest.is_none())
             && keeper.has_other_object(&row.path, file, &tag).await?
         {
@@ -100,20 +127,17 @@ impl Shared {
     /// The metadata to record for a row whose source object is `found`. `None` if the file must be read, because only a
     /// digest could tell its versions apart.
     fn file_to_copy(&self, row: &Listed, found: File, candidates: &Candidates) -> Option<File> {
-        if self.detail(row) == Detail::Full && row.entry.without_digest() != Entry::File(found) {
-            return None;
-        }
+        let listed = (self.detail(row) == Detail::Full).then_some(&row.entry);
         let mut records = candidates.recorded.iter().chain(&candidates.old_name);
         let digest =
             row.entry.digest().or_else(|| records.find(|done| self.has_same_contents(row, None, done))?.entry.digest());
-        let looks_the_same = |done: &DoneFile| matches!(done.entry, Entry::File(old) if (old.size, old.mtime_ns) == (found.size, found.mtime_ns));
-        let is_rewritten = candidates.recorded.as_ref().is_some_and(|done| {
+        let replaced = candidates.recorded.as_ref().filter(|done| {
             // A record without a tag came from a manifest, so the target's own checksum is compared instead.
             let is_equal = self.has_same_contents(row, digest, done)
                 || candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there));
-            looks_the_same(done) && !is_equal
+            !is_equal
         });
-        (digest.is_some() || !is_rewritten).then_some(File { digest, ..found })
+        can_record(found, digest, listed, replaced.map(|done| &done.entry)).then_some(File { digest, ..found })
     }
 
     /// Whether a journal record, of this path or of another, describes the same contents as a row.
@@ -176,6 +200,36 @@ impl Shared {
                 None => Err(error.into()),
             },
             Ok(is_intact) => Ok(is_intact),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Digest, Entry, File, can_record};
+
+    #[test]
+    fn a_file_is_read_if_only_a_digest_could_tell_its_versions_apart() {
+        let found = File { size: 3, mtime_ns: 5, mode: 0o644, digest: None };
+        let known = Some(Digest::of(b"new"));
+        let same = &Entry::File(found);
+        let digested = &Entry::File(File { digest: known, ..found });
+        let shorter = &Entry::File(File { size: 2, ..found });
+        let older = &Entry::File(File { mtime_ns: 4, ..found });
+        let private = &Entry::File(File { mode: 0o600, ..found });
+        for (what, digest, listed, replaced, expected) in [
+            ("a new file", None, None, None, true),
+            ("it replaces a file of another size", None, None, Some(shorter), true),
+            ("it replaces a file of another time", None, None, Some(older), true),
+            ("it replaces a file of the same size and time", None, None, Some(same), false),
+            ("the same, with another mode", None, None, Some(private), false),
+            ("the same, and its digest is known", known, None, Some(same), true),
+            ("it is the file of the manifest", None, Some(same), None, true),
+            ("the same, and the manifest has its digest", known, Some(digested), None, true),
+            ("the manifest has another time", None, Some(older), None, false),
+            ("the same, although its digest is known", known, Some(older), None, false),
+        ] {
+            assert_eq!(can_record(found, digest, listed, replaced), expected, "{what}");
         }
     }
 }

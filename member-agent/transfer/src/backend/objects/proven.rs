@@ -1,9 +1,27 @@
 //! Server-side copies that the store's checksums can verify, and the check of an object against the store's own
-//! checksum.
+//! checksum. `copy/server_side.rs` decides which files of a mirror are copied in this way.
 //!
-//! The proof is a checksum of the whole object that is the same for the source and the copy: a CRC, or on S3 an ETag that is an MD5.
-//! The ETag of an object that was uploaded in parts depends on their size, so its copy is made in the same parts. Azure has no
-//! such checksum.
+//! The agent sees none of the bytes of a server-side copy, and a store's success says nothing about them. The proof is a
+//! checksum of the whole object that is the same for the source and the copy. [`Checksum::of`] chooses it:
+//!
+//! | Source | How it is copied | Proof |
+//! |---|---|---|
+//! | Its ETag is an MD5 | In one request | The same ETag |
+//! | Its ETag is an MD5 of parts | In parts of the same size, because the ETag depends on that size | The same ETag |
+//! | It has only a CRC | In one request, or in parts of any size | The same CRC |
+//! | It has neither, as in Azure | It is not copied | |
+//!
+//! If both objects have a CRC, the CRCs decide. If a copy in the same parts does not produce the source's ETag, it is
+//! not completed, and a source with a CRC is copied again as in the third row. If that works, later objects skip the
+//! first attempt.
+//!
+//! Invariants: a copy names the exact version of its source, and [`Objects::copy_proven`] returns a tag only for a copy
+//! whose checksum matches.
+//!
+//! A copy that the store refuses or does not prove is no error, because the agent can transfer the file instead. It may
+//! have replaced the object at the target, so the caller must write that object. After [`MAX_FAILURES`] such copies in a
+//! row, the backend stops trying, so that a store without proofs does not write every file twice. Outages and throttling
+//! remain errors, since a transfer would meet them too.
 
 use std::sync::atomic::Ordering;
 
@@ -28,13 +46,26 @@ const MAX_FAILURES: u32 = 16;
 const STEP: u64 = 4 << 20;
 
 /// The checksum that a store keeps of a whole object.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Checksum {
     Crc(u64),
     /// The ETag, which is the MD5 of the contents.
     Md5,
     /// The ETag of an upload whose parts had this size.
     Md5OfParts(u64),
+}
+
+impl Checksum {
+    /// The checksum that can prove a copy of `object`. `part_size` is the size of the parts in which it was uploaded, if
+    /// that is known. An ETag is preferred, because not every store computes a CRC for a copy.
+    fn of(object: &Object, has_md5_etags: bool, part_size: Option<u64>) -> Option<Self> {
+        let has_md5 = has_md5_etags && is_md5_tag(&object.tag()) && !object.has_opaque_etag;
+        match part_size {
+            _ if has_md5 && !object.version.contains('-') => Some(Self::Md5),
+            Some(size) if has_md5 => Some(Self::Md5OfParts(size)),
+            _ => object.crc.map(Self::Crc),
+        }
+    }
 }
 
 /// One version of an object, with a checksum that can verify a server-side copy of it.
@@ -70,15 +101,9 @@ impl Objects {
     pub(crate) async fn provable(&self, path: &RelativePath, listed: &Tag) -> Result<Option<Provable>, TransferError> {
         let key = self.key_to_read(path).await?;
         let (object, part_size) = tokio::join!(self.service.stat_with_crc(&key), self.part_size(&key, listed));
-        let is_readable = |it: &Object| it.is_file() && it.archive.is_none() && it.tag() == *listed;
+        let is_readable = |found: &Object| found.is_file() && found.archive.is_none() && found.tag() == *listed;
         let Some(object) = if_possible(object)?.filter(is_readable) else { return Ok(None) };
-        let has_md5 = self.dialect.has_md5_etags() && is_md5_tag(listed) && !object.has_opaque_etag;
-        let checksum = match (part_size?, object.crc) {
-            _ if has_md5 && !object.version.contains('-') => Checksum::Md5,
-            (Some(size), _) if has_md5 => Checksum::Md5OfParts(size),
-            (_, Some(crc)) => Checksum::Crc(crc),
-            _ => return Ok(None),
-        };
+        let Some(checksum) = Checksum::of(&object, self.dialect.has_md5_etags(), part_size?) else { return Ok(None) };
         Ok(Some(Provable { attributes: self.client.attributes_of(&object).await?, object, checksum }))
     }
 
@@ -108,7 +133,8 @@ impl Objects {
         to: &RelativePath,
         file: &File,
     ) -> Result<Option<Tag>, TransferError> {
-        let (key, stored) = (&self.new_key(to)?, &self.client.stored(file, &source.attributes));
+        let key = &self.new_key(to)?;
+        let stored = &self.client.stored(file, &source.attributes);
         let copying = Copying { client: &self.client, from: &from.client, source: &source.object, key };
         let is_small = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
         let mut copied = Ok(None);
@@ -142,9 +168,10 @@ impl Objects {
         };
         // Some stores' responses lack the copy's version or checksum, so the copy is then looked up.
         if copy.as_ref().is_some_and(|copy| copy.version.is_empty() || !source.is_proven_by(copy)) {
-            let found = if_possible(self.service.stat_with_crc(key).await)?.filter(|it| it.size == source.object.size);
-            copy =
-                found.map(|Object { version, crc, .. }| Created { version, crc }).filter(|it| source.is_proven_by(it));
+            copy = if_possible(self.service.stat_with_crc(key).await)?
+                .filter(|found| found.size == source.object.size)
+                .map(|Object { version, crc, .. }| Created { version, crc })
+                .filter(|found| source.is_proven_by(found));
         }
         if is_second_choice {
             self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
@@ -183,9 +210,11 @@ impl Objects {
     ) -> Result<Option<bool>, TransferError> {
         let Some(Provable { object, checksum, .. }) = self.provable(path, listed).await? else { return Ok(None) };
         let part_size = if let Checksum::Md5OfParts(size) = checksum { size } else { object.size.max(1) };
-        let (mut crc, mut sums) = (self.dialect.crc.map(|crc| Box::new(CrcDigest::new(crc))), Vec::new());
+        let mut crc = self.dialect.crc.map(|crc| Box::new(CrcDigest::new(crc)));
+        let mut sums = Vec::new();
         for start in (0..object.size.max(1)).step_by(part_size as usize) {
-            let (end, mut md5) = (object.size.min(start + part_size), Md5::new());
+            let end = object.size.min(start + part_size);
+            let mut md5 = Md5::new();
             for offset in (start..end).step_by(STEP as usize) {
                 let data = self.read(path, Some(listed), offset, STEP.min(end - offset)).await?;
                 let add = move || {
@@ -204,5 +233,55 @@ impl Objects {
             Checksum::Md5 => hex::encode(sums[0]) == object.version,
             Checksum::Md5OfParts(_) => etag_of_parts(&sums) == object.version,
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Checksum::{Crc, Md5OfParts};
+    use super::{Attributes, Checksum, Created, Object, Provable};
+
+    const WHOLE: &str = "0123456789abcdef0123456789abcdef";
+    const IN_PARTS: &str = "0123456789abcdef0123456789abcdef-2";
+    const ZEROS: &str = "00000000000000000000000000000000";
+
+    fn object(version: &str, crc: Option<u64>) -> Object {
+        Object { version: version.to_owned(), size: 10, crc, ..Object::default() }
+    }
+
+    #[test]
+    fn an_etag_is_the_proof_only_if_it_is_an_md5_that_a_copy_can_repeat() {
+        let encrypted = |crc: Option<u64>| Object { has_opaque_etag: true, ..object(WHOLE, crc) };
+        for (what, source, has_md5_etags, part_size, expected) in [
+            ("uploaded whole", object(WHOLE, None), true, None, Some(Checksum::Md5)),
+            ("uploaded whole, with a CRC", object(WHOLE, Some(7)), true, None, Some(Checksum::Md5)),
+            ("uploaded in parts", object(IN_PARTS, Some(7)), true, Some(5), Some(Md5OfParts(5))),
+            ("parts of unknown size", object(IN_PARTS, None), true, None, None),
+            ("parts of unknown size, with a CRC", object(IN_PARTS, Some(7)), true, None, Some(Crc(7))),
+            ("encrypted with a KMS key", encrypted(None), true, None, None),
+            ("encrypted, with a CRC", encrypted(Some(7)), true, None, Some(Crc(7))),
+            ("a gateway's ETag of zeros", object(ZEROS, None), true, None, None),
+            ("a store with other ETags", object(WHOLE, None), false, None, None),
+            ("a store with other ETags and a CRC", object(WHOLE, Some(7)), false, None, Some(Crc(7))),
+        ] {
+            assert_eq!(Checksum::of(&source, has_md5_etags, part_size), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_copy_is_proven_by_its_crc_or_else_by_its_etag() {
+        for (what, checksum, source_crc, version, crc, expected) in [
+            ("the same ETag", Checksum::Md5, None, WHOLE, None, true),
+            ("another ETag", Checksum::Md5, None, ZEROS, None, false),
+            ("the same ETag, and only the source has a CRC", Checksum::Md5, Some(7), WHOLE, None, true),
+            ("the same ETag, but another CRC", Checksum::Md5, Some(7), WHOLE, Some(8), false),
+            ("other parts, but the same CRC", Md5OfParts(5), Some(7), IN_PARTS, Some(7), true),
+            ("other parts, and no CRC", Md5OfParts(5), Some(7), IN_PARTS, None, false),
+            ("the same CRC", Crc(7), Some(7), ZEROS, Some(7), true),
+            ("the same ETag, which is not an MD5", Crc(7), Some(7), WHOLE, None, false),
+        ] {
+            let source = Provable { object: object(WHOLE, source_crc), checksum, attributes: Attributes::default() };
+            assert_eq!(source.is_proven_by(&Created { version: version.to_owned(), crc }), expected, "{what}");
+        }
     }
 }
