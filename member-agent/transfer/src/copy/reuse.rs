@@ -1,8 +1,28 @@
 //! Avoids transferring a file whose contents the target already has: at the same path, under an old name, or in another
 //! copy in the same store.
 //!
-//! Invariant: contents are reused only if a digest proves them equal, or a tag that was recorded together with a
-//! digest.
+//! A plan compares only listings, so it also selects files that were merely touched or renamed, or that another tool has
+//! copied already. Only digests can show that, and finding a digest may cost as much as the transfer that it would save.
+//! [`Shared::reuse_without_download`] therefore tries the cheap evidence first:
+//!
+//! 1. It finds the digest of the target's file at the same path, if that has the right size. The journal has it if
+//!    nobody has touched the file since it was recorded. Otherwise, or if the job reads everything again, the file is
+//!    read. In a new copy it is written again instead.
+//! 2. If the source's file is unchanged since it was recorded with that digest, the target's file is kept.
+//! 3. If the target has neither such a file nor an old name for it, only the previous copy of the series can help. An
+//!    unchanged file is copied from there.
+//! 4. Otherwise it needs the digest of the source's file. [`Lookup::choose`] decides how to find it, or that copying the
+//!    file is cheaper. A single-part file then gets a second chance, once it has been read into memory.
+//! 5. [`Shared::reuse`] keeps a file with an equal digest at the same path, and corrects its metadata. Failing that, it
+//!    renames a file with that digest which the pass would remove. A kept version gets its own copy of the file first,
+//!    and a table keeps the old name until its commits have changed.
+//!
+//! Invariants: contents are reused only if a digest proves them equal, or a tag that was recorded together with a
+//! digest. Whatever the target renames or copies is verified like a transferred file before the journal records it.
+//!
+//! Reuse is only a shortcut. If the target refuses a rename or a copy, or the result is not verified, the file is
+//! transferred normally. Outages and throttling remain errors, since a transfer would meet them too. The exception is
+//! [`Shared::try_server_side_copy`], which copies from the source itself: there, a wrong result is an error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +63,58 @@ impl Candidates {
     /// The job's record, if nobody has touched the target's file since.
     fn intact(&self) -> Option<&DoneFile> {
         self.recorded.as_ref().filter(|done| self.there.as_ref().is_some_and(|there| there.tag == done.target_tag))
+    }
+}
+
+/// What is known about a source's file without making a request.
+#[derive(Clone, Copy, Default)]
+struct Evidence {
+    /// The job must hash the file again, whatever records and checksums say.
+    must_rehash: bool,
+    /// The journal has a record of this version of the file, at this path or at an old one.
+    has_record: bool,
+    /// Source and target list the same checksum for it.
+    has_same_checksum: bool,
+    /// The target still has the file that the job recorded at this path.
+    is_target_intact: bool,
+    is_object: bool,
+    is_local: bool,
+    is_single_part: bool,
+}
+
+/// How the digest of a source's file is found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    /// It is taken from the journal's record.
+    Record,
+    /// It is the digest of the target's file.
+    Target,
+    /// The source is asked, in case it can tell without a transfer.
+    Ask,
+    /// The source is asked, and the file is read if the source cannot tell.
+    AskOrRead,
+    /// It is cheaper to learn the digest by copying the file.
+    Skip,
+}
+
+impl Lookup {
+    const fn choose(file: Evidence) -> Self {
+        if file.must_rehash {
+            Self::AskOrRead
+        } else if file.has_record {
+            Self::Record
+        } else if file.has_same_checksum {
+            Self::Target
+        } else if file.is_object && (file.is_single_part || file.is_target_intact) {
+            // A single-part object is compared after it has been read anyway, and an object that was uploaded again has
+            // most likely changed.
+            Self::Skip
+        } else if file.is_single_part || (!file.is_local && file.is_target_intact) {
+            // Hashing a file on a server that has most likely changed would mean downloading it twice.
+            Self::Ask
+        } else {
+            Self::AskOrRead
+        }
     }
 }
 
@@ -189,35 +261,29 @@ impl Shared {
             return Ok(row.entry.digest());
         }
         let (backend, path) = self.source(row);
+        let old_name = if backend.tag_identifies_contents(&row.tag) { candidates.old_name.as_ref() } else { None };
+        let record = candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0);
         // A job that reads everything again does not trust the store's checksums, which do not show damage on the
         // store's disks.
         let lacks_digest = candidates.recorded.as_ref().is_some_and(|done| done.entry.digest().is_none());
-        if self.job.rereads_source || (self.job.rereads() && lacks_digest) {
-            let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
-                Ok(None) => self.digest_at(backend, &path, &row.tag, row.size()).await,
-                digest => digest,
-            };
-            return digest.map_err(|error| self.source_error(error));
-        }
-        let old_name = if backend.tag_identifies_contents(&row.tag) { candidates.old_name.as_ref() } else { None };
-        if let Some(done) =
-            candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0)
-        {
-            return Ok(done.entry.digest());
-        }
-        if candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there)) {
-            return Ok(at_target);
-        }
-        // A single-part object is compared after it has been read anyway, and an object that was uploaded again has
-        // most likely changed.
-        let is_small = row.size() <= self.part_size(row.size());
-        if backend.source_detail() == Detail::Tags && (is_small || candidates.intact().is_some()) {
-            return Ok(None);
-        }
+        let lookup = Lookup::choose(Evidence {
+            must_rehash: self.job.rereads_source || (self.job.rereads() && lacks_digest),
+            has_record: record.is_some(),
+            has_same_checksum: candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there)),
+            is_target_intact: candidates.intact().is_some(),
+            is_object: backend.source_detail() == Detail::Tags,
+            is_local: backend.capabilities().is_local,
+            is_single_part: row.size() <= self.part_size(row.size()),
+        });
+        let may_read = match lookup {
+            Lookup::Record => return Ok(record.and_then(|done| done.entry.digest())),
+            Lookup::Target => return Ok(at_target),
+            Lookup::Skip => return Ok(None),
+            Lookup::Ask => false,
+            Lookup::AskOrRead => true,
+        };
         let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
-            // Hashing a file on a server that has most likely changed would mean downloading it twice.
-            Ok(None) if !backend.capabilities().is_local && candidates.intact().is_some() => Ok(None),
-            Ok(None) if !is_small => self.digest_at(backend, &path, &row.tag, row.size()).await,
+            Ok(None) if may_read => self.digest_at(backend, &path, &row.tag, row.size()).await,
             digest => digest,
         };
         digest.map_err(|error| self.source_error(error))
@@ -377,5 +443,34 @@ impl Shared {
         self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
         self.done(row, Entry::File(*file), written.tag).await?;
         Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Evidence;
+    use super::Lookup::{self, Ask, AskOrRead, Record, Skip, Target};
+
+    #[test]
+    fn a_source_is_read_for_its_digest_only_if_that_may_save_a_transfer() {
+        let remote = Evidence::default();
+        let local = Evidence { is_local: true, ..remote };
+        let object = Evidence { is_object: true, ..remote };
+        let recorded = Evidence { has_record: true, has_same_checksum: true, is_single_part: true, ..object };
+        for (what, file, expected) in [
+            ("a version that the journal knows", recorded, Record),
+            ("the same, in a job that reads everything", Evidence { must_rehash: true, ..recorded }, AskOrRead),
+            ("equal checksums without a record", Evidence { has_record: false, ..recorded }, Target),
+            ("a small object", Evidence { is_single_part: true, ..object }, Skip),
+            ("a large object that another tool may have copied", object, AskOrRead),
+            ("a large object that was uploaded again", Evidence { is_target_intact: true, ..object }, Skip),
+            ("a small file on a server", Evidence { is_single_part: true, ..remote }, Ask),
+            ("a large file on a server that another tool may have copied", remote, AskOrRead),
+            ("a large file on a server that was written again", Evidence { is_target_intact: true, ..remote }, Ask),
+            ("a small local file", Evidence { is_single_part: true, ..local }, Ask),
+            ("a large local file that was written again", Evidence { is_target_intact: true, ..local }, AskOrRead),
+        ] {
+            assert_eq!(Lookup::choose(file), expected, "{what}");
+        }
     }
 }
