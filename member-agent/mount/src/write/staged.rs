@@ -1,14 +1,27 @@
 //! The local copy of an open object, which buffers reads and writes until the whole file is uploaded.
 //!
-//! All handles of a file share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. A chunk that
-//! is read or partly written is first fetched from the *base*, the stored object that the file was opened as or last
-//! uploaded to. A close or sync [uploads](upload) the staged chunks, together with the missing ones from the base.
+//! Programs write a few bytes at any offset, but a bucket can only replace whole objects. All handles of a file therefore
+//! share one [`Staged`]. Its data is a sparse file in the staging area, in [`chunks`]. The *base* is the stored object
+//! that the file was opened as or last uploaded to.
+//!
+//! 1. Opening fetches no data. A chunk that is read or partly written is first fetched from the base, unless the agent's
+//!    cache can answer the read.
+//! 2. A write changes only the local file. When the staging area is full, it evicts chunks that can be fetched again.
+//! 3. A close or sync stores the file if it is new or has changed ([`Content::needs_storing`]). It [uploads](upload) the
+//!    staged chunks, together with the missing ones from the base. If only the mode or time has changed, the store copies
+//!    the object instead ([`Content::method`]).
+//! 4. The new object becomes the base, so all chunks can be evicted.
 //!
 //! There are two locks. `changing` is held for the whole of a write, an upload or a move, so an upload stores one
 //! consistent state. `content` is never held while the store is asked, so readers and `stat` do not wait for an upload.
 //!
-//! Invariant: once a write has failed, the file is never stored, because it lacks some of what its writer meant it to
-//! have.
+//! Invariants: a chunk that exists only here is never evicted. Chunks are fetched by the base's tag, so a file never
+//! mixes two objects: if the base was replaced from outside, the fetch fails with `ESTALE`. Once a write has failed, the
+//! file is never stored, because it lacks some of what its writer meant it to have.
+//!
+//! After a failed write, every later attempt to write or store the file returns the same error. A failed upload leaves the
+//! file changed, so the next close or sync tries again. If the process dies, the changes since the last upload are lost,
+//! because the local file has no name; its successor aborts any multipart upload that was left.
 
 mod chunks;
 mod upload;
@@ -23,13 +36,14 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
+use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
 use fluvial_transfer::backend::{Reader, Tag};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 
 pub use self::chunks::CHUNK_BYTES;
 use self::chunks::{Base, Chunks, covering};
-use self::upload::Upload;
+use self::upload::{Method, Upload};
 use crate::files::{ReadAt, read_file};
 use crate::write::backend::{Attr, Changes, Kind, OpenFile, OpenMode, Time, errno};
 use crate::write::bucket::{Bucket, nanoseconds, system_time};
@@ -94,6 +108,18 @@ impl Content {
 
     fn check_usable(&self) -> io::Result<()> {
         self.failure.map_or(Ok(()), |number| Err(errno(number)))
+    }
+
+    /// Whether a close or sync must store the file. It is an error if a write has failed.
+    fn needs_storing(&self) -> io::Result<bool> {
+        self.check_usable()?;
+        Ok(self.is_dirty())
+    }
+
+    /// How the file is stored, for a close, a sync or a move.
+    fn method(&self) -> Method {
+        let has_data_of_base = !self.has_new_data && self.chunks.base.is_some();
+        if has_data_of_base && self.size <= MAX_SERVER_SIDE_COPY_BYTES { Method::Copy } else { Method::Send }
     }
 }
 
@@ -207,7 +233,8 @@ impl Staged {
 
     /// Reads a range that lies within one chunk. The result lacks the zeros at its end.
     fn read_in_chunk(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let (chunk, length) = (range.start / CHUNK_BYTES, (range.end - range.start) as usize);
+        let chunk = range.start / CHUNK_BYTES;
+        let length = (range.end - range.start) as usize;
         let (content, unstaged) = self.load(chunk)?;
         match unstaged {
             Some(data) => {
@@ -263,7 +290,8 @@ impl Held<'_> {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let (staged, staging) = (self.staged, &self.staged.bucket.settings.staging);
+        let staged = self.staged;
+        let staging = &self.staged.bucket.settings.staging;
         let end = offset.checked_add(data.len() as u64).ok_or_else(|| errno(libc::EFBIG))?;
         for chunk in covering(&(offset..end)) {
             let range = offset.max(chunk * CHUNK_BYTES)..end.min((chunk + 1) * CHUNK_BYTES);
@@ -280,7 +308,8 @@ impl Held<'_> {
     }
 
     fn write_in_chunk(&self, chunk: u64, offset: u64, data: &[u8]) -> io::Result<()> {
-        let (staged, staging) = (self.staged, &self.staged.bucket.settings.staging);
+        let staged = self.staged;
+        let staging = &self.staged.bucket.settings.staging;
         // A chunk that is overwritten whole need not be fetched.
         let (mut content, unstaged) =
             if data.len() as u64 == CHUNK_BYTES { (staged.content(), None) } else { staged.load(chunk)? };
@@ -291,7 +320,8 @@ impl Held<'_> {
             // Making room locks other files, and perhaps this one.
             drop(content);
             staging.take(CHUNK_BYTES)?;
-            (content, reserved) = (staged.content(), CHUNK_BYTES);
+            content = staged.content();
+            reserved = CHUNK_BYTES;
         }
         let written = staged.file.write_all_at(data, offset);
         // A chunk that was staged counts as written even after a failure, because a part of the write may have arrived.
@@ -303,7 +333,6 @@ impl Held<'_> {
         Ok(())
     }
 
-    /// Sets the file's size.
     pub(super) fn resize(&self, size: u64) -> io::Result<()> {
         self.change_data(|| {
             let mut content = self.staged.content();
@@ -312,7 +341,9 @@ impl Held<'_> {
             }
             // Lock files are truncated for each attempt to lock them, which is not worth an upload.
             if size != content.size {
-                (content.size, content.modified, content.has_new_data) = (size, SystemTime::now(), true);
+                content.size = size;
+                content.modified = SystemTime::now();
+                content.has_new_data = true;
             }
             Ok(())
         })
@@ -366,10 +397,11 @@ impl Held<'_> {
             let mut content = staged.content();
             content.check_usable()?;
             content.is_storing = true;
-            let Content { size, mode, modified, has_new_data, .. } = *content;
+            let Content { size, mode, modified, .. } = *content;
             let entry = FileEntry { size, mtime_ns: nanoseconds(modified), mode, digest: None };
-            let (chunks, from) = (content.chunks.clone(), content.path.clone());
-            Upload { bucket: &staged.bucket, file: &staged.file, chunks, from, to, entry, has_new_data }
+            let chunks = content.chunks.clone();
+            let from = content.path.clone();
+            Upload { bucket: &staged.bucket, file: &staged.file, chunks, from, to, entry, method: content.method() }
         };
         let stored = upload.run();
         staged.bucket.forget(to);
@@ -379,7 +411,8 @@ impl Held<'_> {
         content.chunks.stored_as(Base { tag: stored?, valid_bytes: upload.entry.size });
         content.path = to.clone();
         content.stores += 1;
-        (content.has_new_data, content.has_new_metadata) = (false, false);
+        content.has_new_data = false;
+        content.has_new_metadata = false;
         Ok(())
     }
 }
@@ -407,7 +440,8 @@ impl Drop for Staged {
 
 impl OpenFile for Staged {
     fn attr(&self) -> io::Result<Attr> {
-        let (content, owner) = (self.content(), self.bucket.settings.owner);
+        let content = self.content();
+        let owner = self.bucket.settings.owner;
         Ok(Attr {
             number: self.number,
             identity: self.identity,
@@ -469,7 +503,8 @@ impl OpenFile for Staged {
         changes.size.map_or(Ok(()), |size| held.resize(size))?;
         let mut content = self.content();
         if let Some(mode) = changes.mode.filter(|mode| *mode != content.mode) {
-            (content.mode, content.has_new_metadata) = (mode, true);
+            content.mode = mode;
+            content.has_new_metadata = true;
         }
         if let Some(time) = changes.modified {
             content.modified = if let Time::At(time) = time { time } else { SystemTime::now() };
@@ -492,13 +527,55 @@ impl OpenFile for Staged {
         let held = self.hold();
         let path = {
             let content = self.content();
-            content.check_usable()?;
-            content.is_dirty().then(|| content.path.clone())
+            content.needs_storing()?.then(|| content.path.clone())
         };
         path.map_or(Ok(()), |path| held.store_at(&path))
     }
 
     fn sync(&self, _data_only: bool) -> io::Result<()> {
         self.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file that was just opened as an object of this size.
+    fn opened(size: u64) -> Content {
+        Content {
+            path: RelativePath::root(),
+            size,
+            mode: 0o644,
+            modified: SystemTime::UNIX_EPOCH,
+            chunks: Chunks::based_on(Some(Base { tag: Tag("base".into()), valid_bytes: size })),
+            fetching: HashSet::new(),
+            is_gone: false,
+            has_new_data: false,
+            has_new_metadata: false,
+            is_storing: false,
+            stores: 0,
+            failure: None,
+        }
+    }
+
+    #[test]
+    fn a_close_stores_only_what_has_changed_and_never_a_failed_write() {
+        let written = || Content { has_new_data: true, ..opened(5) };
+        let touched = |size: u64| Content { has_new_metadata: true, ..opened(size) };
+        for (what, content, expected) in [
+            ("only read", opened(5), Ok(None)),
+            ("new and empty", Content { chunks: Chunks::based_on(None), ..opened(0) }, Ok(Some(Method::Send))),
+            ("written", written(), Ok(Some(Method::Send))),
+            ("written and touched", Content { has_new_metadata: true, ..written() }, Ok(Some(Method::Send))),
+            ("touched", touched(MAX_SERVER_SIDE_COPY_BYTES), Ok(Some(Method::Copy))),
+            ("touched, and too large to copy", touched(MAX_SERVER_SIDE_COPY_BYTES + 1), Ok(Some(Method::Send))),
+            ("written and unlinked", Content { is_gone: true, ..written() }, Ok(None)),
+            ("a write has failed", Content { failure: Some(libc::ENOSPC), ..written() }, Err(Some(libc::ENOSPC))),
+            ("its first write has failed", Content { failure: Some(libc::EIO), ..opened(5) }, Err(Some(libc::EIO))),
+        ] {
+            let stored = content.needs_storing().map(|is_needed| is_needed.then_some(content.method()));
+            assert_eq!(stored.map_err(|error| error.raw_os_error()), expected, "{what}");
+        }
     }
 }

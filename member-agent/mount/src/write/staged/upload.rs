@@ -9,7 +9,6 @@ use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::objects::Objects;
-use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
 use fluvial_transfer::backend::uploader::Uploader;
 use fluvial_transfer::backend::{Attributes, Reader, StorageBackend, Tag};
 
@@ -22,6 +21,15 @@ use crate::write::staging::{Unfinished, UploadRecord};
 /// Concurrent part uploads per file. They buffer 32 MiB, unless the file needs more than 10,000 minimum-size parts.
 const CONCURRENT_PARTS: usize = 4;
 
+/// How a file's data gets into its new object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Method {
+    /// The store copies the base object, with the file's mode and time.
+    Copy,
+    /// The staged chunks are sent, together with the missing ones from the base object.
+    Send,
+}
+
 pub(super) struct Upload<'a> {
     pub bucket: &'a Bucket,
     pub file: &'a File,
@@ -30,14 +38,14 @@ pub(super) struct Upload<'a> {
     pub from: RelativePath,
     pub to: &'a RelativePath,
     pub entry: FileEntry,
-    pub has_new_data: bool,
+    pub method: Method,
 }
 
 impl Upload<'_> {
     /// Blocks until the file is stored, and returns the object's tag.
     pub fn run(&self) -> io::Result<Tag> {
         let Self { bucket, from, to, entry, .. } = self;
-        if !self.has_new_data && self.chunks.base.is_some() && entry.size <= MAX_SERVER_SIDE_COPY_BYTES {
+        if self.method == Method::Copy {
             return bucket.call(async |store| Ok(store.copy(from, to, entry.size, Some(entry)).await?.tag));
         }
         let mut unfinished = None;
@@ -59,7 +67,8 @@ impl Upload<'_> {
         *unfinished = None;
         let mut uploader = Uploader::new(store.clone(), self.to.clone(), self.entry, Attributes::default());
         if self.entry.size > uploader.part_size() {
-            let (upload, settings) = (uploader.begin().await?, &self.bucket.settings);
+            let upload = uploader.begin().await?;
+            let settings = &self.bucket.settings;
             let record = Unfinished { target: settings.index, path: self.to.to_string(), upload };
             match settings.staging.record_upload(&record) {
                 Ok(recorded) => *unfinished = Some((record.upload, recorded)),
