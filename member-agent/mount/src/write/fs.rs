@@ -100,8 +100,10 @@ impl WritableFs {
     ) -> Self {
         let registrar = device.map(Registrar::new).inspect(Registrar::release_inherited);
         let shared = Shared::new(targets, write_notifier, TRANSFERS, registrar, is_successor);
-        // No request of a writable mount waits for the agent.
-        Self { shared: Arc::new(shared), requests: Requests::start(&runtime, || false), runtime, mount_point }
+        // A read-only mount interrupts more requests while its agent is down, because they would wait for it. A writable
+        // mount reaches its write targets itself, so it always behaves as if the agent were up.
+        let agent_is_down = || false;
+        Self { shared: Arc::new(shared), requests: Requests::start(&runtime, agent_is_down), runtime, mount_point }
     }
 
     /// Continues to serve the inodes that bind mounts obtained from an earlier mount process.
@@ -266,7 +268,8 @@ impl Filesystem for WritableFs {
             // Datasets cannot hold FIFOs, sockets or devices.
             return reply.error(Errno::EPERM);
         }
-        let (name, attrs) = (text(name), create_attrs(req, mode, umask));
+        let name = text(name);
+        let attrs = create_attrs(req, mode, umask);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let how = OpenMode { write: true, exclusive: true, ..OpenMode::default() };
@@ -277,7 +280,8 @@ impl Filesystem for WritableFs {
     }
 
     fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let (name, attrs) = (text(name), create_attrs(req, mode, umask));
+        let name = text(name);
+        let attrs = create_attrs(req, mode, umask);
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
             let made =
@@ -295,7 +299,9 @@ impl Filesystem for WritableFs {
     }
 
     fn symlink(&self, req: &Request, parent: INodeNo, link_name: &OsStr, target: &Path, reply: ReplyEntry) {
-        let (name, target, attrs) = (text(link_name), target.to_owned(), create_attrs(req, 0o777, 0));
+        let name = text(link_name);
+        let target = target.to_owned();
+        let attrs = create_attrs(req, 0o777, 0);
         let mount_point = self.mount_point.clone();
         let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::Changes), [parent], reply, move |shared, reply| {
@@ -320,7 +326,9 @@ impl Filesystem for WritableFs {
         if !(flags - RenameFlags::RENAME_NOREPLACE).is_empty() {
             return reply.error(Errno::EINVAL);
         }
-        let (name, new_name, replace) = (text(name), text(newname), flags.is_empty());
+        let name = text(name);
+        let new_name = text(newname);
+        let replace = flags.is_empty();
         let reply = self.requests.track(req, &[parent, newparent], reply);
         self.gated_call(Some(Effect::Changes), [parent, newparent], reply, move |shared, reply| {
             let done =
@@ -335,7 +343,8 @@ impl Filesystem for WritableFs {
     }
 
     fn open(&self, req: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
-        let (how, thread) = (open_mode(flags), req.pid());
+        let how = open_mode(flags);
+        let thread = req.pid();
         let changes: &[INodeNo] = if how.truncate { std::slice::from_ref(&ino) } else { &[] };
         let reply = self.requests.track(req, changes, reply);
         let effect = (how.write || how.truncate).then_some(Effect::OpensForWriting);
@@ -356,8 +365,10 @@ impl Filesystem for WritableFs {
         flags: i32,
         reply: ReplyCreate,
     ) {
-        let (name, attrs) = (text(name), create_attrs(req, mode, umask));
-        let (thread, reply) = (req.pid(), self.requests.track(req, &[parent], reply));
+        let name = text(name);
+        let attrs = create_attrs(req, mode, umask);
+        let thread = req.pid();
+        let reply = self.requests.track(req, &[parent], reply);
         self.gated_call(Some(Effect::OpensForWriting), [parent], reply, move |shared, reply| {
             let made = name.and_then(|name| shared.create(parent, &name, attrs, open_mode(OpenFlags(flags)), thread));
             match (made, reply.take()) {
@@ -425,7 +436,8 @@ impl Filesystem for WritableFs {
     }
 
     fn flush(&self, req: &Request, ino: INodeNo, fh: FileHandle, _lock_owner: LockOwner, reply: ReplyEmpty) {
-        let (thread, reply) = (req.pid(), self.requests.track(req, &[], reply));
+        let thread = req.pid();
+        let reply = self.requests.track(req, &[], reply);
         self.call([ino], reply, move |shared, reply| {
             let done = shared.flush(ino, fh, thread);
             respond!(reply, done, |()| reply.ok());

@@ -245,8 +245,8 @@ pub enum Relocation {
     Warn,
     /// After copying, find out which tables can be relocated, unless the mirror still has the root that was `checked`.
     Check { checked: Option<String> },
-    /// Copy nothing: the target has become the source. Write the new metadata, and add the tables to the rows of
-    /// `report`.
+    /// The target has become the source, so the pass copies nothing. It gives each table new metadata that refers to
+    /// the new location. `report` is the root of the operation's file report, to which the pass adds a row for each table.
     Write { report: Option<String> },
 }
 
