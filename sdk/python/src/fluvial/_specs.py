@@ -17,10 +17,10 @@ _SECRET = re.compile(r"key|secret|token|password|credential|delegation|connectio
 # The namespace for the keys of Storages and repositories. No team has a role in it.
 SYSTEM_NAMESPACE = "fluvial-system"
 _URI = re.compile(r"[a-zA-Z][a-zA-Z0-9+.-]*://")
+# The schemes and aliases of the program's backends. tests/test_schemes.py compares them with its table.
+_SCHEMES = "s3|s3a|minio|gs|gcs|azblob|az|abfs|abfss|oss|cos|obs|sftp|http|https|webhdfs|hf|pvc"
 # URIs that lack a slash or the colon. Without this check, they would be taken for local folders.
-_MISTYPED = re.compile(
-    r"(s3a?|minio|gs|gcs|azblob|az|abfss?|oss|cos|obs|sftp|https?|webhdfs|hf|pvc)(?::/?|//)(.*)", re.IGNORECASE
-)
+_MISTYPED = re.compile(rf"({_SCHEMES})(?::/?|//)(.*)", re.IGNORECASE)
 
 
 class Named(Protocol):
