@@ -426,3 +426,25 @@ fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
     assert_eq!((&status["bytesRead"], &status["forgotten"]), (&3.into(), &2.into()));
     assert_eq!(fs::read(folder(&api.home("again", "homes")).join("fine")).unwrap(), b"12345");
 }
+
+#[test]
+fn a_backup_whose_check_fails_forgets_no_snapshot() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let repository = up.folder().join("repository");
+    path_repository(api, "disk", "a", &repository, &["--keep-last", "1"]);
+    for (name, size) in [("large", 1 << 20), ("small", 10)] {
+        let source = up.folder().join(name);
+        fs::create_dir(&source).unwrap();
+        fs::write(source.join("f"), tree::bytes(1, size)).unwrap();
+        api.path_dataset(name, &source);
+        backup(api, name, "disk", name);
+    }
+    let mut remove_pack = Command::new("find");
+    remove_pack.arg(repository.join("data")).args(["-type", "f", "-size", "+500k", "-delete"]);
+    stdout_of(remove_pack.output().unwrap()).unwrap();
+
+    let failure = api.fluvial(&["backup", "small", "--repository=disk", "--check", "--wait"]).unwrap_err();
+    assert!(failure.contains("retention was not applied; the check found"), "{failure}");
+    assert_eq!(fs::read_dir(repository.join("snapshots")).unwrap().count(), 3);
+}

@@ -58,6 +58,8 @@ fn copies_and_restores_stay_within_the_quota() {
     for name in ["d", "e"] {
         api.apply(&migration(name).to_string()).unwrap();
     }
+    let raised = api.kubectl(&["patch", "datamigrate", "d", "--type=merge", "-p", r#"{"spec": {"priority": 6}}"#]);
+    assert!(raised.unwrap_err().contains("allows at most 5"));
     let vault = up.folder().join("vault");
     run(
         api,

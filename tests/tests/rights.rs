@@ -290,3 +290,31 @@ fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() 
     allow("default");
     restore(&ann, &format!("{by_id} --from default/d")).unwrap();
 }
+
+#[test]
+fn an_adoption_needs_the_rights_to_the_storage_and_to_each_dataset() {
+    let up = Up::start(1, &["a"]);
+    let admin = &up.api;
+    let source = up.folder().join("source");
+    std::fs::create_dir(&source).unwrap();
+    std::fs::write(source.join("word"), "secret").unwrap();
+    admin.path_dataset("d", &source);
+    admin.path_storage("disk", "a", &up.folder().join("disk"));
+    admin.fluvial(&["sync", "d", "--to", "disk", "--wait"]).unwrap();
+    admin.until_described("d");
+    admin.fluvial(&["delete", "dataset", "d", "--keep-copies"]).unwrap();
+
+    let ann = user(admin, up.folder(), &["ann"]);
+    let adopt = |code, expected| crate::sync::run(&ann, "storage adopt disk", code, expected);
+    adopt(1, "cannot update resource \"storages\"");
+    let role = ["create", "clusterrole", "adopter", "--verb=get,update", "--resource=storages.fluvial.io"];
+    admin.kubectl(&role).unwrap();
+    admin.kubectl(&["create", "clusterrolebinding", "ann", "--clusterrole=adopter", "--user=ann"]).unwrap();
+    can(&ann, &["update", "storages.fluvial.io"], true);
+    adopt(1, "cannot create resource \"datasets\"");
+    assert_eq!(admin.get("dataset", "d"), None);
+    admin.kubectl(&["create", "rolebinding", "ann", "--clusterrole=edit", "--user=ann", "-n", "default"]).unwrap();
+    can(&ann, &["create", "datasets.data.fluid.io"], true);
+    adopt(0, "adopted copies pass to this fleet");
+    assert!(admin.get("dataset", "d").is_some());
+}

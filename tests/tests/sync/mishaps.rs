@@ -240,3 +240,24 @@ fn a_rule_repairs_an_object_that_has_rotted_on_the_disk_of_its_store() {
     });
     assert!(minio.get_object("far", "d/large") == large);
 }
+
+#[test]
+fn a_cutover_to_an_older_copy_repairs_it_and_keeps_the_later_version() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let older = up.folder().join("one/d");
+    run(api, "sync d --to one --wait", 0, "");
+    fs::write(source.join("0"), "second").unwrap();
+    run(api, "sync d --to two --wait", 0, "");
+    fs::write(older.join("theirs"), "theirs").unwrap();
+    rot(&older.join("3"));
+    fs::remove_dir_all(&source).unwrap();
+
+    run(api, "cutover d --to one --source-lost", 0, "is kept with the tag before-cutover-2");
+    assert_eq!(fs::read_to_string(older.join("3")).unwrap(), "file 3");
+    run(api, "dataset rescan d --wait", 0, "10 files");
+    run(api, "sync d --to two --wait", 0, "1 changed");
+    assert!(older.join("theirs").exists() && !up.folder().join("two/d/theirs").exists());
+    assert_eq!(run(api, "dataset cat d@before-cutover-2:0", 0, ""), "second");
+}

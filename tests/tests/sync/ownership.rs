@@ -251,3 +251,28 @@ fn folder_stays_with_its_machine_and_its_file_system() {
     run(api, "dataset set-source d --cluster b --wait", 0, "4 files");
     run(api, "sync d --to st --wait", 0, "4 added");
 }
+
+#[test]
+fn a_follower_takes_a_copy_over_only_in_its_first_pass() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let lose_claim_and_write = |contents: &str| {
+        api.until_described("d");
+        let path = up.folder().join("one/.fluvial-versions/claims/d/claim.json");
+        let mut claim: serde_json::Value = serde_json::from_str(&read(&path)).unwrap();
+        claim["fleet"]["id"] = "another".into();
+        let staged = up.folder().join("claim.json");
+        fs::write(&staged, claim.to_string()).unwrap();
+        fs::rename(staged, path).unwrap();
+        fs::write(source.join("0"), contents).unwrap();
+    };
+    run(api, "sync d --to one --wait", 0, "");
+    lose_claim_and_write("second");
+    run(api, "sync d --to one --take-over --follow --interval 1s --name follower --wait", 0, "");
+    until_file(&up.folder().join("one/d/0"), "second");
+
+    lose_claim_and_write("the third");
+    api.wait_until("datamigrate", "follower", "/status/reason", |reason| reason == "NotOwner");
+    assert_eq!(read(&up.folder().join("one/d/0")), "second");
+}

@@ -476,3 +476,73 @@ fn a_rule_is_stalled_only_after_its_obstacle_has_lasted_at_its_present_generatio
         assert!(is_stalled(&mut world));
     }
 }
+
+/// Reconciles once, and returns the Storages that the rule has chosen.
+fn chosen(world: &mut World) -> Vec<String> {
+    world.step();
+    world.status().protection.as_ref().unwrap().rules[0].storages.clone()
+}
+
+#[test]
+fn copies_are_spread_over_values_and_a_storage_without_one_is_not_chosen() {
+    let mut world = World::new(&json!({ "copies": 2, "spreadBy": "rack" }));
+    for (name, rack) in [("one", "left"), ("two", "left"), ("four", "right")] {
+        world.storages.get_mut(name).unwrap().metadata.labels.insert("rack".into(), rack.into());
+    }
+    assert_eq!(chosen(&mut world), ["four", "one"]);
+}
+
+#[test]
+fn a_rule_prefers_an_existing_copy_then_the_lowest_price_then_the_most_room() {
+    let mut world = World::new(&json!({ "copies": 1, "storages": { "names": ["four"] } }));
+    assert_eq!(world.settle(), ["sync four"]);
+    world.rule.metadata.name = "silver".into();
+    world.rule.spec.storages.names.clear();
+    assert_eq!(chosen(&mut world), ["four"]);
+
+    let mut world = World::new(&json!({ "copies": 1 }));
+    for (name, price, room) in [("one", 1.0, 100), ("two", 1.0, 200), ("three", 1.0, 150), ("four", 2.0, 900)] {
+        let spec = &mut world.storages.get_mut(name).unwrap().spec;
+        spec.price_per_gb_month = Some(price);
+        spec.capacity_bytes = Some(room);
+    }
+    assert_eq!(world.settle(), ["sync two"]);
+    world.storages.get_mut("two").unwrap().spec.price_per_gb_month = Some(9.0);
+    assert_eq!(chosen(&mut world), ["two"], "a change of prices moves no copy");
+}
+
+#[test]
+fn a_storage_that_keeps_refusing_passes_is_replaced() {
+    let mut world = World::new(&json!({ "copies": 1 }));
+    world.settle();
+    world.change_source(10);
+    for _ in 0..5 {
+        assert_eq!(chosen(&mut world), ["one"]);
+        world.now += SignedDuration::from_mins(20);
+        world.step();
+        world.finish(Some("AccessDenied"));
+    }
+    assert_eq!(chosen(&mut world), ["two"]);
+}
+
+#[test]
+fn a_rule_is_not_met_while_a_verification_does_not_end() {
+    let mut world = World::protected();
+    world.now += SignedDuration::from_hours(8 * 24);
+    assert_eq!(world.step(), ["verify one", "verify two"]);
+    assert!(!world.problem().contains("overdue"), "{}", world.problem());
+    world.now += SignedDuration::from_hours(7 * 24);
+    world.step();
+    assert!(world.problem().contains("the verification of the copy in one is overdue"), "{}", world.problem());
+}
+
+#[test]
+fn restore_points_outlast_their_time_while_the_source_cannot_be_read() {
+    let mut world = World::protected();
+    world.change_source(10);
+    world.after(1);
+    world.lose_source();
+    world.now += SignedDuration::from_hours(30 * 24);
+    world.step();
+    assert_eq!(world.restore_points(), [1, 2]);
+}

@@ -21,3 +21,16 @@ impl<'a> Limit<'a> {
         format!("quota \"{}\" limits the namespace's {field} to {}", self.quota, human_bytes(self.bytes))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_of_several_quotas_applies() {
+        let quotas = [("unset", None), ("wide", Some(9)), ("narrow", Some(5)), ("wider", Some(20))]
+            .map(|(name, storage_bytes)| Quota::new("ns", name, QuotaSpec { storage_bytes, ..QuotaSpec::default() }));
+        let lowest = Limit::lowest(quotas.iter(), |spec| spec.storage_bytes);
+        assert_eq!(lowest, Some(Limit { quota: "narrow", bytes: 5 }));
+    }
+}
