@@ -36,6 +36,7 @@ use crate::status::ApiError;
 use crate::views::ViewsState;
 use crate::views::agents::{AgentRequestError, ask};
 
+/// The default pause between two checks of a folder, and how many of its copies each check takes in turn.
 const FOLDER_PACE: Pace = Pace { pause: Duration::from_secs(5), copies: 64 };
 /// Slower than the pace for a folder, because requests to a server cost money.
 const SERVER_PACE: Pace = Pace { pause: Duration::from_secs(10), copies: 4 };

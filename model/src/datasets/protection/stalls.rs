@@ -8,6 +8,7 @@ use jiff::SignedDuration;
 use super::context::State;
 use crate::kinds::dataset::Blocked;
 
+/// How long an obstacle must last before a rule or a drain counts as stalled.
 const GRACE: SignedDuration = SignedDuration::from_secs(5);
 
 /// Takes back the stalls that this reconcile has found and that have not lasted long enough yet.

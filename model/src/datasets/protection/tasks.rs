@@ -16,12 +16,14 @@ use crate::manifest::short_hash;
 use crate::reason::Reason;
 use crate::routing::route::through_for;
 
+/// The pause before a failed operation is tried again.
 const BACKOFF: Backoff = Backoff::new(std::time::Duration::from_secs(2), std::time::Duration::from_mins(10));
 /// How long an operation may be stuck before it is cancelled to free its slot. A mirror keeps its progress when that
 /// happens.
 const PATIENCE: SignedDuration = SignedDuration::from_secs(30);
 /// How long a Storage is avoided for a dataset after it has caused a failure.
 const AVOIDANCE: SignedDuration = SignedDuration::from_hours(6);
+/// How long a finished operation of a rule stays in the list of operations.
 const TTL_SECONDS: i64 = 3600;
 /// After this many consecutive failures, a rule counts as stalled and needs a user.
 const STALLED_AFTER: u32 = 3;
