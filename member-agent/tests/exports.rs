@@ -8,7 +8,7 @@ use fluvial_proto::v1;
 use fluvial_proto::v1::relay_service_server::RelayService as _;
 use futures::TryStreamExt as _;
 use serde_json::json;
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 
 #[tokio::test]
 async fn a_claim_is_filtered_by_its_exporter_and_followed_links_stay_inside_it() {
@@ -31,4 +31,20 @@ async fn a_claim_is_filtered_by_its_exporter_and_followed_links_stay_inside_it()
     assert_eq!(list("out").await.unwrap(), ["model"]);
     let refused = list("model").await.unwrap_err();
     assert!(refused.message().contains("leads outside the claim"), "{refused}");
+}
+
+#[tokio::test]
+async fn an_exporter_serves_only_its_own_directory() {
+    let folder = tempfile::tempdir().unwrap();
+    for directory in ["claim/given", "claim/private"] {
+        fs::create_dir_all(folder.path().join(directory)).unwrap();
+    }
+    let given = ["claim/given".to_owned()].into();
+    let claims = Claims { folder: folder.path().to_owned(), given, is_writable: false };
+    let relays = Relays::new(1, StaticExports::Claims(claims));
+    for path in ["claim", "claim/private", "claim/given/../private"] {
+        let operation = json!({ "path": path, "selection": { "filter": { "exclude": ["x"] } } }).to_string();
+        let listed = relays.list(Request::new(v1::RelayListRequest { operation, ..Default::default() })).await;
+        assert_eq!(listed.map(drop).unwrap_err().code(), Code::PermissionDenied, "{path}");
+    }
 }

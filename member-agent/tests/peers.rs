@@ -281,3 +281,20 @@ async fn node_returning_corrupt_data_is_excluded() {
     assert_eq!(asked.load(Ordering::SeqCst), before, "the peer must not be asked again");
     server.shutdown(Duration::ZERO).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sidecar_reads_only_the_dataset_of_its_certificate() {
+    let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
+    let owner = machine(&authority, &node("a", "owner"));
+    let cache = owner.cache(None);
+    owner.prepare(&cache, true).await;
+    let (server, at) = owner.serve(RangeServer::new(cache, 8)).await;
+    for (dataset, is_served) in [("uid-set", true), ("uid-other", false)] {
+        let sidecar = machine(&authority, &Identity::Reader { cluster: "a".to_owned(), dataset: dataset.to_owned() });
+        let theirs = sidecar.cache(Some(sidecar.asking(&at)));
+        let request = sidecar.prepare(&theirs, true).await;
+        sidecar.lose_source();
+        assert_eq!(read(&theirs, &request).await.is_ok(), is_served, "{dataset}");
+    }
+    server.shutdown(Duration::ZERO).await;
+}

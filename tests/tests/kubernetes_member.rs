@@ -580,9 +580,11 @@ fn new_pods_run_where_their_data_is() {
     federation.api.path_dataset("models", Path::new(&folder));
     federation.api.fluvial(&["placement", "create", "near", "--dataset", "models", "--cluster", node]).unwrap();
     cluster.wait_until("dataset", "models", "/status/cacheStates/cachedPercentage", |part| part == "100.0%");
-    cluster.wait_until("mutatingwebhookconfiguration", "fluvial-pods", "/webhooks/0/name", |name| {
+    let registered = cluster.wait_until("mutatingwebhookconfiguration", "fluvial-pods", "/webhooks/0/name", |name| {
         name == "pods.fluvial.io"
     });
+    assert_eq!(registered["webhooks"][0]["failurePolicy"], "Ignore");
+    assert_eq!(registered["webhooks"][0]["timeoutSeconds"], 2);
     // The webhook fails open after 2 s, so a stall of this machine would admit pods unchanged.
     let patient = json!([{ "op": "replace", "path": "/webhooks/0/timeoutSeconds", "value": 30 }]).to_string();
     cluster.kubectl(&["patch", "mutatingwebhookconfiguration", "fluvial-pods", "--type=json", "-p", &patient]).unwrap();

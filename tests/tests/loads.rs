@@ -221,3 +221,41 @@ fn cancelled_load_stops_immediately_and_keeps_fetched_data() {
     api.wait_until("cachelocation", "set.m", "/status/cachedFiles", |files| *files == 1);
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
+
+/// A cluster with a cache of 1 MiB, and an empty cache of the dataset `set`, whose file `large` does not fit in it.
+fn small_cache() -> Federation {
+    let mut federation = Federation::start(1, &[]);
+    let tier = federation.member_dir("a").join("cache");
+    federation.member_arguments = vec![format!("--tier=SSD={}:1Mi", tier.display())];
+    federation.add_member("a");
+    federation.api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
+    let source = federation.folder().join("source");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("large"), tree::bytes(1, 3 << 20)).unwrap();
+    fs::write(source.join("one"), "12345").unwrap();
+    fs::write(source.join("two"), "678").unwrap();
+    federation.api.path_dataset("set", &source);
+    federation.api.run("placement create near --dataset set --cluster a --on-demand --wait");
+    federation
+}
+
+#[test]
+fn a_load_fetches_what_it_can_before_it_fails() {
+    let federation = small_cache();
+    let api = &federation.api;
+    for (failing, other, reason, cached) in [("absent", "one", "TargetNotFound", 5), ("large", "two", "NoSpace", 8)] {
+        let load = ["load", "set", "--path", failing, "--path", other, "--wait", "--timeout", "60s"];
+        let failure = api.fluvial(&load).unwrap_err();
+        assert!(failure.contains(reason), "{failure}");
+        api.wait_until("cachelocation", "set.a", "/status/cachedBytes", |bytes| *bytes == cached);
+    }
+}
+
+#[test]
+fn removing_a_connected_cluster_empties_its_cache() {
+    let federation = small_cache();
+    federation.api.run("load set --path one --wait --timeout 60s");
+    assert_eq!(files_below(&federation.member_dir("a").join("cache/objects")).len(), 1);
+    federation.api.run("cluster remove a");
+    Federation::until_cache_is_empty(&federation.member_dir("a"));
+}

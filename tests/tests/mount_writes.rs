@@ -1,8 +1,12 @@
 //! Writable mounts, end to end: writes reach the backing folder or bucket.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -19,6 +23,10 @@ use fluvial_tests::promise::promised;
 use fluvial_tests::steps::{file_uri, s3_options};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
+use nix::libc;
+
+/// An unprivileged user.
+const NOBODY: u32 = 65534;
 
 #[track_caller]
 fn errno<T: std::fmt::Debug>(done: std::io::Result<T>) -> i32 {
@@ -485,4 +493,114 @@ fn rejected_writable_mount_suggests_a_fix() {
     let output = refused(&api, "web", "a", "four");
     assert!(output.contains(&format!("https://{closed}/x cannot be written")), "{output}");
     federation.member_arguments.clear();
+}
+
+#[test]
+fn locks_and_appends_hold_among_the_programs_of_one_mount() {
+    for kind in [HomeKind::Folder, HomeKind::Bucket] {
+        let minio = server(kind);
+        let up = Up::start(1, &["a"]);
+        writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
+        let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+        let open = || File::options().create(true).append(true).open(mount.directory.join("log")).unwrap();
+
+        let mut holder = open();
+        holder.lock().unwrap();
+        for stage in ["before the upload", "after the upload"] {
+            holder.write_all(b"a").unwrap();
+            let mut other = open();
+            assert!(matches!(other.try_lock(), Err(fs::TryLockError::WouldBlock)), "{kind:?}, {stage}");
+            other.write_all(b"b").unwrap();
+            holder.sync_all().unwrap();
+        }
+        drop(holder);
+        open().try_lock().unwrap();
+        assert_eq!(read_from_backend(kind, up.folder(), minio.as_ref(), "log").unwrap(), b"abab", "{kind:?}");
+        mount.end(&up.api);
+    }
+}
+
+/// Whether a script succeeds in a directory when a user without privileges runs it.
+fn nobody_may(directory: &Path, script: &str) -> bool {
+    // The user enters the directory through a descriptor, since the directories above it are root's own.
+    let top = File::open(directory).unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).current_dir(format!("/proc/self/fd/{}", top.as_raw_fd()));
+    shell.uid(NOBODY).gid(NOBODY).output().unwrap().status.success()
+}
+
+#[test]
+fn a_writable_mount_enforces_modes() {
+    for kind in [HomeKind::Folder, HomeKind::Bucket] {
+        let minio = server(kind);
+        let up = Up::start(1, &["a"]);
+        writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
+        let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+        for (mode, expected) in [(0o600, [false, false]), (0o644, [true, false]), (0o666, [true, true])] {
+            fs::set_permissions(mount.directory.join("first"), Permissions::from_mode(mode)).unwrap();
+            let allowed = ["cat first", "echo x >> first"].map(|script| nobody_may(&mount.directory, script));
+            assert_eq!(allowed, expected, "{kind:?}, mode {mode:o}");
+        }
+        mount.end(&up.api);
+    }
+}
+
+#[test]
+fn a_folder_takes_another_owner_only_in_a_read_only_mount() {
+    let up = Up::start(1, &["a"]);
+    writable_dataset(&up.api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
+    let owner = format!("--owner={NOBODY}:{NOBODY}");
+    let writable = up.folder().join("writable");
+    let refusal = up.api.fluvial(&["mount", "set", writable.to_str().unwrap(), "--detach", &owner]).unwrap_err();
+    assert!(refusal.contains("in a folder, use chown"), "{refusal}");
+
+    let mount = Mounted::with(&up.api, "set", up.folder().join("mount"), &["--read-only", &owner]);
+    assert_eq!(mount.directory.join("first").metadata().unwrap().uid(), NOBODY);
+    mount.end(&up.api);
+}
+
+#[test]
+fn a_rename_in_a_folder_moves_the_file_itself_and_takes_only_utf_8_names() {
+    let up = Up::start(1, &["a"]);
+    writable_dataset(&up.api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
+    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    let inode_at_source = |name: &str| up.folder().join("home").join(name).metadata().unwrap().ino();
+    let before = inode_at_source("first");
+    fs::rename(mount.directory.join("first"), mount.directory.join("second")).unwrap();
+    assert_eq!(inode_at_source("second"), before);
+
+    let invalid = mount.directory.join(OsStr::from_bytes(b"\xff"));
+    assert_eq!(errno(fs::rename(mount.directory.join("second"), &invalid)), libc::EILSEQ);
+    assert_eq!(errno(File::create(&invalid)), libc::EILSEQ);
+    mount.end(&up.api);
+}
+
+#[test]
+fn a_write_that_the_bucket_refuses_fails_the_call_and_loses_no_file() {
+    let minio = Minio::start();
+    minio.create_bucket("home");
+    minio.put_object("home", "set/first", b"first");
+    let policy = serde_json::json!({
+        "Version": "2012-10-17",
+        "Statement": [
+            { "Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"] },
+            { "Effect": "Deny", "Action": ["s3:PutObject"], "Resource": ["arn:aws:s3:::home/set/denied*"] },
+        ],
+    });
+    let options = minio.options_with_policy(&policy.to_string());
+    let up = Up::start(1, &["a"]);
+    up.api.run(&format!("dataset create set --access-mode ReadWriteMany --wait --mount s3://home/set {options}"));
+    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    let written = |name: &str| {
+        let mut file = File::create(mount.directory.join(name)).unwrap();
+        file.write_all(b"x").unwrap();
+        file
+    };
+
+    assert_eq!(errno(written("denied-sync").sync_all()), libc::EACCES);
+    // Dropping the file would ignore the error.
+    assert_eq!(nix::unistd::close(written("denied-close")), Err(nix::errno::Errno::EACCES));
+    assert_eq!(errno(fs::rename(mount.directory.join("first"), mount.directory.join("denied-name"))), libc::EACCES);
+    assert_eq!(minio.get_object("home", "set/first"), b"first");
+    mount.end(&up.api);
 }

@@ -302,3 +302,16 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     assert!(refused.message().contains("mode"), "{refused}");
     hub.hub.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_registration_reverts_an_edit_on_the_hub() {
+    let hub = TestHub::start().await;
+    let mut agent = Agent::new(&hub, "alpha");
+    agent.offer("set", "one").await.unwrap();
+    let mut edited = dataset(&hub, "set").await.unwrap();
+    edited.spec.mounts[0].mount_point = "s3://edited/".to_owned();
+    hub.put(&edited.key(), serde_json::to_vec(&edited).unwrap()).await;
+    agent.offer("set", "one").await.unwrap();
+    assert_eq!(dataset(&hub, "set").await.unwrap().spec.mounts[0].mount_point, "s3://one/");
+    hub.hub.shutdown().await;
+}

@@ -102,3 +102,32 @@ impl Gate {
         self.update(|state| state.files = state.files.saturating_sub(1));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{self, RecvTimeoutError};
+
+    use super::*;
+
+    #[test]
+    fn a_hold_is_confirmed_once_no_file_is_open_and_then_blocks_changes() {
+        let gate = Arc::new(Gate::default());
+        let confirmed = gate.confirmed();
+        gate.opened();
+        gate.set_hold(Some("cutover".to_owned()));
+        let last_write = gate.enter(Effect::Changes).unwrap();
+        assert_eq!(confirmed.borrow().as_deref(), None, "a file is open");
+        gate.closed();
+        assert_eq!(confirmed.borrow().as_deref(), None, "a call is running");
+        drop(last_write);
+        assert_eq!(confirmed.borrow().as_deref(), Some("cutover"));
+
+        let (sender, admitted) = mpsc::sync_channel(1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| sender.send(gate.enter(Effect::Changes).is_ok()));
+            assert_eq!(admitted.recv_timeout(Duration::from_millis(100)), Err(RecvTimeoutError::Timeout));
+            gate.set_hold(None);
+            assert_eq!(admitted.recv_timeout(Duration::from_secs(60)), Ok(true));
+        });
+    }
+}
