@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -151,6 +152,8 @@ fn process_writes_are_in_the_dataset_on_completion() {
     let process = ["process", "set", "--mount-path", ANYWHERE, "--wait", "--timeout", "60s", "--"];
     api.fluvial(&[&process[..], &["sh", "-c", &format!("id -u > {at}")]].concat()).unwrap();
     assert_eq!(minio.get_object("home", "set/result"), format!("{NOBODY}\n").as_bytes());
+    let mode = fs::metadata("/run/fluvial/processes").unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o700, "other accounts must not reach the mounts of jobs");
 }
 
 #[test]

@@ -55,3 +55,25 @@ pub fn csv_cell(text: &str) -> String {
     }
     cell
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_and_bidirectional_characters_are_escaped() {
+        assert_eq!(plain("a\u{1b}\n\u{202e}\u{2066}"), r"a\u{1b}\n\u{202e}\u{2066}");
+        assert_eq!(plain_lines("a\u{1b}\n\t\u{202e}"), "a\\u001b\n\t\\u202e");
+    }
+
+    #[test]
+    fn a_csv_cell_is_never_a_formula() {
+        for formula in ["=a", "+a", "-a", "@a", "\ta", " =a", "-inf"] {
+            assert_eq!(csv_cell(formula), format!("'{formula}"));
+        }
+        assert_eq!(csv_cell("\ra"), "'\\u000da");
+        for harmless in ["-1.5", "+2", "a=b"] {
+            assert_eq!(csv_cell(harmless), harmless);
+        }
+    }
+}

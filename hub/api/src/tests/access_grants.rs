@@ -87,3 +87,33 @@ async fn errors_name_the_grants_and_no_storage_of_others() {
         assert!(reply.code == code && reply.message().contains(message), "{}", reply.text);
     }
 }
+
+#[tokio::test]
+async fn a_team_sees_only_its_own_places_and_only_their_listed_fields() {
+    let hub = start(true).await;
+    hub.post(NAMESPACES, &json!({ "metadata": { "name": "rival" } })).await.ok(201);
+    hub.post(&DATASETS.replace("default", "rival"), &dataset("theirs")).await.ok(201);
+    let metadata = json!({ "name": "shared", "annotations": { "note": "rival" } });
+    let key = json!({ "name": "secret_access_key", "valueFrom": { "secretKeyRef": { "name": "vault", "key": "k" } } });
+    let spec = json!({ "uri": "s3://shared", "cluster": "onprem", "encryptOptions": [key] });
+    hub.post(STORAGES, &json!({ "metadata": metadata, "spec": spec })).await.ok(201);
+    grant(&hub, json!({ "namespaces": ["default", "rival"], "storages": ["shared"] })).await;
+    let spec = json!({ "namespaces": ["rival"], "storages": ["disk"], "clusters": ["onprem"] });
+    hub.post(GRANTS, &json!({ "metadata": { "name": "rival" }, "spec": spec })).await.ok(201);
+
+    let everywhere = "/apis/data.fluid.io/v1alpha1/datasets";
+    for (path, expected) in
+        [(STORAGES, vec!["shared"]), (GRANTS, vec!["team"]), (CLUSTERS, vec![]), (everywhere, vec!["d"])]
+    {
+        hub.send(by("bob", "GET", path, &Value::Null)).await.ok(403);
+        let visible = format!("{path}?visible=true");
+        hub.send(by("eve", "GET", &visible, &Value::Null)).await.ok(403);
+        let list = hub.send(by("bob", "GET", &visible, &Value::Null)).await.ok(200);
+        let items = list["items"].as_array().unwrap();
+        let names: Vec<&str> = items.iter().map(|item| item["metadata"]["name"].as_str().unwrap()).collect();
+        assert_eq!(names, expected, "{path}");
+        let text = list.to_string();
+        assert!(!text.contains("rival") && !text.contains("vault"), "{text}");
+    }
+    hub.send(by("bob", "GET", &format!("{STORAGES}/disk?visible=true"), &Value::Null)).await.ok(403);
+}

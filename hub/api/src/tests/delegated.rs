@@ -118,3 +118,16 @@ async fn a_secret_that_an_assignment_names_is_not_unused() {
         hub.delete(&format!("{SECRETS}/keys?requireUnused=true")).await.ok(code);
     }
 }
+
+#[tokio::test]
+async fn a_secret_that_a_spec_names_is_not_unused() {
+    let hub = Hub::start().await;
+    hub.post(SECRETS, &json!({ "metadata": { "name": "keys" } })).await.ok(201);
+    let key = json!({ "name": "secret_access_key", "valueFrom": { "secretKeyRef": { "name": "keys", "key": "k" } } });
+    let spec = json!({ "mounts": [{ "mountPoint": "s3://bucket", "path": "/", "encryptOptions": [key] }] });
+    hub.post(DATASETS, &json!({ "metadata": { "name": "d" }, "spec": spec })).await.ok(201);
+    let if_unused = format!("{SECRETS}/keys?requireUnused=true");
+    hub.delete(&if_unused).await.ok(422);
+    hub.delete(&format!("{DATASETS}/d")).await.ok(200);
+    hub.delete(&if_unused).await.ok(200);
+}

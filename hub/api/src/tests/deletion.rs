@@ -223,3 +223,25 @@ async fn terminating_namespace_keeps_its_secrets_until_migrations_have_cleaned_u
     hub.merge(&format!("{migrates}/m"), &json!({ "metadata": { "finalizers": [] } })).await.ok(200);
     assert_eq!(collect_garbage(&hub.state.objects, &SystemClock).await.unwrap().namespaces, 1);
 }
+
+#[tokio::test]
+async fn a_runtime_goes_with_its_dataset_unless_something_else_holds_it() {
+    let hub = Hub::start().await;
+    let runtimes = "/apis/fluvial.io/v1alpha1/namespaces/default/nodecacheruntimes";
+    let secret = hub.post(SECRETS, &json!({ "metadata": { "name": "s" } })).await.ok(201);
+    let owner = json!({ "apiVersion": "v1", "kind": "Secret", "name": "s", "uid": secret["metadata"]["uid"] });
+    for (name, mut metadata, query, code) in [
+        ("plain", json!({}), "", 404),
+        ("owned", json!({ "ownerReferences": [owner] }), "", 200),
+        ("finalized", json!({ "finalizers": ["example.com/hold"] }), "", 200),
+        ("orphaned", json!({}), "?propagationPolicy=Orphan", 200),
+    ] {
+        metadata["name"] = json!(name);
+        hub.post(DATASETS, &dataset(name)).await.ok(201);
+        hub.post(runtimes, &json!({ "metadata": metadata, "spec": {} })).await.ok(201);
+        hub.delete(&format!("{DATASETS}/{name}{query}")).await.ok(200);
+        collect_garbage(&hub.state.objects, &SystemClock).await.unwrap();
+        assert_eq!(hub.get(&format!("{DATASETS}/{name}")).await.code, 404, "{name}");
+        assert_eq!(hub.get(&format!("{runtimes}/{name}")).await.code, code, "{name}");
+    }
+}

@@ -179,3 +179,15 @@ async fn buffered_denials_are_flushed_at_shutdown() {
     tokio::time::timeout(Duration::from_secs(20), eventually("the refusal is recorded", found)).await.unwrap();
     hub.hub.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_has_its_record_at_its_own_revision_when_it_is_acknowledged() {
+    let hub = TestHub::start().await;
+    let (status, bytes) = hub.rest(Some(&user()), "POST", SECRETS, json!({ "metadata": { "name": "s" } })).await;
+    assert_eq!(status, StatusCode::CREATED);
+    let created: Value = serde_json::from_slice(&bytes).unwrap();
+    let rows = query_rows(&hub, "SELECT revision FROM audit WHERE resource = 'secrets' AND name = 's'").await;
+    let revisions: Vec<String> = rows.iter().map(|row| row["revision"].to_string()).collect();
+    assert_eq!(revisions, [created["metadata"]["resourceVersion"].as_str().unwrap()]);
+    hub.hub.shutdown().await;
+}

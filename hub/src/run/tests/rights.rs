@@ -68,3 +68,25 @@ async fn a_dataset_has_the_versions_of_its_own_caches_and_snapshots() {
     }
     hub.hub.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fleet_administrator_creates_tokens_for_clusters_but_not_for_hubs() {
+    let hub = TestHub::start().await;
+    let bob = Identity::User { name: "bob".to_owned(), groups: Vec::new() };
+    let binding = json!({
+        "metadata": { "name": "bob" }, "roleRef": { "kind": "ClusterRole", "name": "fluvial:fleet-admin" },
+        "subjects": [{ "kind": "User", "name": "bob" }],
+    });
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+    assert_eq!(hub.rest(Some(&user()), "POST", bindings, binding).await.0, StatusCode::CREATED);
+
+    let tokens = "/apis/fluvial.io/v1alpha1/tokens";
+    eventually("a token for a cluster", || async {
+        let (status, _) = hub.rest(Some(&bob), "POST", tokens, json!({ "cluster": "alpha" })).await;
+        (status == StatusCode::CREATED).then_some(())
+    })
+    .await;
+    assert_eq!(hub.rest(Some(&bob), "POST", tokens, json!({ "hub": true })).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(hub.rest(Some(&user()), "POST", tokens, json!({ "hub": true })).await.0, StatusCode::CREATED);
+    hub.hub.shutdown().await;
+}

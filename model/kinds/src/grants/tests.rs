@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Grants, Need, OPEN, SEEDED_KEY, command, needs};
-use crate::kinds::{AccessGrant, Cluster, Namespace};
+use crate::kinds::{AccessGrant, Cluster, Namespace, Storage};
 use crate::resource::Resource as _;
 
 fn fleet(spec: &Value) -> Grants {
@@ -87,5 +87,31 @@ fn needs_become_a_command_that_a_shell_reads_literally() {
     ] {
         let needs = needs(kind, &json!({ "metadata": { "namespace": "a" }, "spec": spec }));
         assert_eq!(command("a", &needs), format!("fluvial namespace allow a {flags}"));
+    }
+}
+
+#[test]
+fn a_storage_is_selected_by_its_own_cloud_and_region_and_not_by_its_clusters_labels() {
+    let spec = json!({ "cluster": "paris", "cloud": "aws", "region": "eu-west-3" });
+    let storage = json!({ "spec": spec }).to_string().into_bytes();
+    for (labels, expected) in [
+        (json!({ "fluvial.io/cloud": "aws" }), true),
+        (json!({ "topology.kubernetes.io/region": "eu-west-3" }), true),
+        (json!({ "topology.kubernetes.io/region": "us-east-2" }), false),
+        (json!({ "region": "eu" }), false),
+    ] {
+        let mut grants = fleet(&json!({ "namespaces": ["a"], "storageSelector": { "matchLabels": labels } }));
+        assert!(grants.apply(&Storage::INFO.key("", "s"), Some(&storage)));
+        assert_eq!(grants.allows_storage("a", "s"), expected, "{labels}");
+    }
+}
+
+#[test]
+fn a_path_counts_only_in_a_granted_storage() {
+    let paths = json!([{ "storage": "*", "path": "public" }]);
+    let grants = fleet(&json!({ "namespaces": ["a"], "storages": ["granted"], "storagePaths": paths }));
+    for path in ["public/x", "a/x"] {
+        assert!(grants.allows("a", &Need::copy(("a", "d"), "granted", path)), "{path}");
+        assert!(!grants.allows("a", &Need::copy(("a", "d"), "other", path)), "{path}");
     }
 }
