@@ -60,6 +60,7 @@ pub use self::core::{Event, Namespace, Secret};
 pub use self::databackup::{DataBackup, DataBackupSpec, DataBackupStatus};
 pub use self::dataflow::{DataFlow, DataFlowSpec, DataFlowStatus, StepKind, StepPhase};
 pub use self::dataload::{ClusterLoad, DataLoad, DataLoadSpec, DataLoadStatus, LoadTarget};
+pub use self::datamigrate::action::MigrateAction;
 pub use self::datamigrate::{
     DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify, StorageRef,
 };

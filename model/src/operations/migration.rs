@@ -15,7 +15,7 @@ use self::context::{Next, State};
 pub(crate) use self::running::{not_cleaned_up, phase_reason};
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::copyrule::KEEP_ONLY;
-use crate::kinds::{Dataset, MigrateMode, OperationPhase};
+use crate::kinds::{Dataset, MigrateAction, MigrateMode, OperationPhase};
 use crate::operations::{chosen_version, dependency};
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
@@ -86,7 +86,7 @@ fn begin(state: &mut State<'_>) -> Next {
         return Next::Idle;
     }
     // Between passes, a follower keeps showing the result of its last pass.
-    if operation.spec.follow.is_some() && state.inputs.dataset.is_some() && !follow::is_due(state) {
+    if state.action.sync().follow.is_some() && state.inputs.dataset.is_some() && !follow::is_due(state) {
         return Next::Idle;
     }
     if operation.follows() {
@@ -103,12 +103,12 @@ fn begin(state: &mut State<'_>) -> Next {
     }
     let known = &state.known;
     let reads_sources = operation.spec.version.is_empty() && known.rollback.is_none();
-    let needs_sources = operation.spec.follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
-    match operation.spec.mode {
-        MigrateMode::Verify if operation.spec.old_source => old_sources::begin(state, &dataset),
-        MigrateMode::Verify => check::verify(state, &dataset),
-        MigrateMode::Cutover if operation.spec.undo => cutover::undo(state, &dataset),
-        MigrateMode::Cutover if operation.spec.source_lost => source_lost::begin(state, &dataset),
+    let needs_sources = state.action.sync().follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
+    match state.action {
+        MigrateAction::VerifyOldSource(_) => old_sources::begin(state, &dataset),
+        MigrateAction::Verify(options) => check::verify(state, &dataset, options.repair),
+        MigrateAction::UndoCutover(_) => cutover::undo(state, &dataset),
+        MigrateAction::ReplaceLostSource(_) => source_lost::begin(state, &dataset),
         _ if let Some(storage) = state.storage().filter(|storage| storage.spec.draining) => {
             let message = format!("Storage {} is being drained, and takes no copies", storage.metadata.name);
             follow::end_pass(state, OperationPhase::Failed, Reason::Draining, &message)
@@ -123,7 +123,7 @@ fn begin(state: &mut State<'_>) -> Next {
             state.wait(format!("waiting until the dataset's rollback to version {} is released", rollback.version))
         }
         // The first scan is waiting for this sync to read the objects' metadata, so the pass creates the first version.
-        MigrateMode::Sync
+        MigrateAction::Sync(_)
             if reads_sources
                 && !operation.spec.common.dry_run
                 && rescan::reading_metadata_since(&dataset).is_some() =>
@@ -134,8 +134,8 @@ fn begin(state: &mut State<'_>) -> Next {
             state.awaits_listing = reads_sources;
             location_sync::await_listing(state)
         }
-        MigrateMode::Copy | MigrateMode::Move | MigrateMode::Sync => begin_copy(state, &dataset),
-        MigrateMode::Cutover => cutover::begin(state, &dataset),
+        MigrateAction::Copy | MigrateAction::Move | MigrateAction::Sync(_) => begin_copy(state, &dataset),
+        MigrateAction::Cutover(_) => cutover::begin(state, &dataset),
     }
 }
 
@@ -180,13 +180,12 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         readers::record(state, &work, result);
         state.status.passes.comparing_seconds = result.times.map(|times| times.comparing_seconds);
     }
-    let spec = &state.inputs.operation.spec;
     match work.task() {
         _ if work.writes_tables() => {
             relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
         }
         _ if private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
-        _ if spec.undo || spec.old_source => old_sources::ended(state, &report),
+        _ if state.action.reads_old_sources() => old_sources::ended(state, &report),
         Task::Check if work.imports_kept() => import::ended(state, &work, &report),
         Task::Check => check::ended(state, &work, &report),
         _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
@@ -197,8 +196,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         Task::Mirror { .. } if lost_files::has_any(&report) => lost_files::ended(state, &work, &report),
         Task::Mirror { .. } => match mirror::ended(state, &work, &report) {
             Ok(_) if work.without_lost().is_some() => lost_files::continue_with_rest(state, &work),
-            Ok(_) if spec.source_lost => Next::Continue,
-            Ok(_) if spec.mode == MigrateMode::Cutover => cutover::passed(state, &work, &report),
+            Ok(_) if state.action.replaces_lost_source() => Next::Continue,
+            Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => cutover::passed(state, &work, &report),
             Ok(message) => {
                 let message = message + &protection::warning(state, &work);
                 let reason = if mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };

@@ -6,7 +6,8 @@ use jiff::Timestamp;
 
 use super::declare::{annotations, json, non_empty, table};
 use super::history;
-use crate::kinds::datamigrate::{FollowStatus, MigrateMode, MigratePlan};
+use crate::kinds::datamigrate::action::MigrateAction;
+use crate::kinds::datamigrate::{FollowStatus, MigratePlan};
 use crate::kinds::dataset::history::VersionId;
 use crate::kinds::{
     DataBackup, DataFlow, DataLoad, DataMigrate, DataProcess, DataRestore, Operation, OperationPhase, OperationStatus,
@@ -133,14 +134,14 @@ fn success_time(status: &OperationStatus, details: &Details<'_>) -> Option<Times
 }
 
 fn mode(migration: &DataMigrate) -> &'static str {
-    match migration.spec.mode {
-        MigrateMode::Copy => "copy",
-        MigrateMode::Move => "move",
-        MigrateMode::Sync => "sync",
-        MigrateMode::Verify if migration.spec.old_source => "verify-old-source",
-        MigrateMode::Verify => "verify",
-        MigrateMode::Cutover if migration.spec.undo => "undo-cutover",
-        MigrateMode::Cutover => "cutover",
+    match migration.spec.action() {
+        MigrateAction::Copy => "copy",
+        MigrateAction::Move => "move",
+        MigrateAction::Sync(_) => "sync",
+        MigrateAction::VerifyOldSource(_) => "verify-old-source",
+        MigrateAction::Verify(_) => "verify",
+        MigrateAction::UndoCutover(_) => "undo-cutover",
+        MigrateAction::Cutover(_) | MigrateAction::ReplaceLostSource(_) => "cutover",
     }
 }
 

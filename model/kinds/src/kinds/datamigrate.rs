@@ -2,6 +2,7 @@
 //! also export to an external location, which the hub does not track, or import from one into a dataset's source.
 //! Further modes keep a mirror up to date, verify copies, and make a mirror the dataset's source.
 
+pub mod action;
 mod external;
 mod plan;
 mod sync;
@@ -447,6 +448,7 @@ impl Resource for DataMigrate {
             }
         }
         self.check_mode(&spec, errors);
+        self.check_combinations(&spec, errors);
         self.check_limits(&spec, errors);
         self.check_through(&spec, errors);
         if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {

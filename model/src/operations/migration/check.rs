@@ -18,7 +18,7 @@ use crate::transfer::{Payload, Traffic};
 use crate::uri::Uri;
 
 /// Mode `verify`: checks the selected copies one after another.
-pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
+pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> Next {
     let operation = state.inputs.operation;
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
     let is_chosen = |home: &&Home| {
@@ -50,7 +50,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
     }
     for home in &homes {
-        if let Err(next) = check(state, dataset, home, MigrateVerify::ReadBack, operation.spec.repair) {
+        if let Err(next) = check(state, dataset, home, MigrateVerify::ReadBack, repair) {
             return next;
         }
     }
@@ -63,7 +63,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let has = |result| copies.iter().any(|copy| copy.result == result);
     if has(CheckResult::Damaged) {
         message += &format!("; see `fluvial op report {}`", operation.metadata.name);
-        if !operation.spec.repair {
+        if !repair {
             message += ", and run again with --repair";
         }
         state.fail(Reason::Damaged, &message)
@@ -162,7 +162,7 @@ pub(super) fn check(
 
 /// Chooses the agent that reads a copy: preferably the agent of the copy's cluster, and for a bucket any other agent.
 fn reader(inputs: &Inputs<'_>, home: &Home) -> Result<Route, String> {
-    if home.state == HomeState::Incomplete && !inputs.operation.spec.source_lost {
+    if home.state == HomeState::Incomplete && !inputs.operation.spec.action().replaces_lost_source() {
         return Err(format!("it is incomplete; {} to its Storage again", if home.mirror { "sync" } else { "migrate" }));
     }
     let source = route::home_source(home, inputs.storages).ok_or("its Storage is gone")?;
@@ -211,7 +211,7 @@ fn repair_route(
     let homes = dataset.status.iter().flat_map(|status| &status.homes);
     let others = homes.filter(|other| *other != home && other.state != HomeState::Removing);
     let mut sources: Vec<Source> = others.filter_map(|other| route::home_source(other, inputs.storages)).collect();
-    if inputs.operation.spec.source_lost && home.kept.contains(&home.root) {
+    if inputs.operation.spec.action().replaces_lost_source() && home.kept.contains(&home.root) {
         // An interrupted pass has set aside the files that it replaced, so the mirror itself can supply them.
         sources.extend(route::version_source(home, inputs.storages, &home.root));
     }
@@ -230,7 +230,7 @@ fn repair_route(
 
 /// Records the result of a check or a repair.
 pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
-    let source_lost = state.inputs.operation.spec.source_lost;
+    let source_lost = state.action.replaces_lost_source();
     if source_lost && let Some(result) = &report.result {
         state.status.excluded = Some([&result.foreign[..], &result.different].concat());
     }

@@ -14,8 +14,8 @@ use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::DryRunRefusal;
 use crate::kinds::dataset::history::Cause;
 use crate::kinds::{
-    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link, MigrateMode,
-    OperationPhase, Storage,
+    Cluster, DataMigrate, DataMigrateStatus, Dataset, DatasetMount, DatasetStatus, Home, HomeState, Link,
+    MigrateAction, MigrateMode, OperationPhase, Storage,
 };
 use crate::operations::chosen_version::Chosen;
 use crate::operations::dependency::DependencyState;
@@ -108,6 +108,7 @@ pub(super) enum Next {
 /// The inputs of one reconcile step, and the statuses that the step edits.
 pub(super) struct State<'a> {
     pub(super) inputs: Inputs<'a>,
+    pub(super) action: MigrateAction<'a>,
     pub(super) status: DataMigrateStatus,
     /// The dataset's status.
     pub(super) known: DatasetStatus,
@@ -127,7 +128,15 @@ impl<'a> State<'a> {
             |dataset: &&Dataset| inputs.assigned.is_none_or(|(_, work)| work.dataset.uid == dataset.metadata.uid);
         let dataset = inputs.dataset.filter(is_ours);
         let known = dataset.and_then(|dataset| dataset.status.clone()).unwrap_or_default();
-        Self { inputs: Inputs { dataset, ..*inputs }, status, known, chosen: None, charge: None, awaits_listing: false }
+        Self {
+            inputs: Inputs { dataset, ..*inputs },
+            action: inputs.operation.spec.action(),
+            status,
+            known,
+            chosen: None,
+            charge: None,
+            awaits_listing: false,
+        }
     }
 
     pub(super) fn into_plan(mut self, next: Next) -> Plan {
@@ -211,7 +220,7 @@ impl<'a> State<'a> {
         let operation = self.inputs.operation;
         let name = match operation.target() {
             Some(name) => name,
-            None if operation.spec.source_lost => self.status.copies.first()?.storage.as_str(),
+            None if self.action.replaces_lost_source() => self.status.copies.first()?.storage.as_str(),
             None => return None,
         };
         self.inputs.storages.get(name)

@@ -31,6 +31,7 @@ use crate::uri::Uri;
 
 /// The pause before each pass that may prove equality.
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cast_signed());
+/// How long a small source may keep changing after the first pass. A large one gets the time of three listings.
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
 const NOT_COPIED_BACK: &str = "; changes made in the copy since the cutover were not copied back: the next sync overwrites the \
                                files that both have, and new files stay there for the next cutover";
@@ -51,7 +52,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         );
     }
     if let Some((cutover, storage)) = dataset.cutover().zip(state.storage())
-        && operation.spec.relocate_tables
+        && state.action.cutover().relocate_tables
         && !operation.spec.common.dry_run
         && cutover.storage == storage.metadata.name
         && location::target_uri(operation, dataset, storage)
@@ -101,7 +102,7 @@ pub(super) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &Da
 fn deadline_seconds(state: &State<'_>) -> u32 {
     let three_passes =
         u32::try_from(state.status.passes.comparing_seconds.unwrap_or(0)).unwrap_or(u32::MAX).saturating_mul(3);
-    state.inputs.operation.spec.deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS.max(three_passes))
+    state.action.cutover().deadline_seconds.unwrap_or(DEFAULT_DEADLINE_SECONDS.max(three_passes))
 }
 
 fn start_deadline(state: &mut State<'_>) {
@@ -176,7 +177,7 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         && state.known.root == state.status.root
         && result.files.count(FileReason::Vanished) == 0;
     let done = start::describe(&result.changes);
-    if !state.inputs.operation.spec.allow_left_out
+    if !state.action.cutover().allow_left_out
         && let Some(why) = left_out(state, work, &result)
     {
         let message = format!(
@@ -317,8 +318,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
         home.keeping.excluded_as_source = None;
     }
     let reserved = reserved_names(state, work, result);
-    let is_another_version =
-        !included.is_empty() || !reserved.is_empty() || state.inputs.operation.spec.relocate_tables;
+    let is_another_version = !included.is_empty() || !reserved.is_empty() || state.action.cutover().relocate_tables;
     excluded.extend(reserved);
     excluded.sort();
     let message = describe(state, dataset, work, &excluded, &included);
@@ -386,7 +386,7 @@ fn describe(
 /// this point, cancelling no longer reverts the switch.
 pub(super) fn await_scan(state: &mut State<'_>) -> Next {
     let inputs = state.inputs;
-    if inputs.operation.spec.relocate_tables && !state.status.passes.relocated {
+    if state.action.cutover().relocate_tables && !state.status.passes.relocated {
         return relocation::begin(state);
     }
     if !state.is_stopping()

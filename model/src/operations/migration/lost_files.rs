@@ -24,16 +24,16 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         kept::note_lost_file_at(&mut state.known, &work.sources, root, path);
     }
     let from = state.status.plan.as_ref().map(|plan| outage::name(&work.sources, &plan.from_cluster));
-    let (spec, passes) = (&state.inputs.operation.spec, &mut state.status.passes);
+    let passes = &mut state.status.passes;
     if let Some(from) = from.filter(|from| !passes.unreadable.contains(from)) {
         passes.unreadable.push(from);
         return Next::Continue;
     }
-    if spec.source_lost && spec.allow_left_out && passes.lost.is_none() {
+    if state.action.replaces_lost_source() && state.action.cutover().allow_left_out && passes.lost.is_none() {
         passes.lost = Some(Box::new(result.files));
         return Next::Continue;
     }
-    let advice = match spec.source_lost {
+    let advice = match state.action.replaces_lost_source() {
         true => {
             "the dataset's source is unchanged, and the copy is between two versions until its next sync: go on without \
              the files with --allow-left-out"

@@ -52,7 +52,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return Next::Idle;
     }
     let mut peers = inputs.peers.iter().map(|peer| peer.migration);
-    if let Some(peer) = peers.find(|peer| peer.spec.source_lost && !peer.spec.common.dry_run) {
+    if let Some(peer) = peers.find(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run) {
         return state.wait(format!("waits for {}, which replaces the dataset's source", peer.metadata.name));
     }
     let home = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string()).cloned();
@@ -153,7 +153,7 @@ pub(super) fn sources(
         return Ok(sources);
     }
     let (inputs, Candidates { own, copies }) = (state.inputs, candidates(state, dataset, uri));
-    let may_fall_back = inputs.operation.spec.allow_stale && !copies.is_empty();
+    let may_fall_back = state.action.sync().allow_stale && !copies.is_empty();
     if may_fall_back
         && may_read_copies(state)
         && let Some(outage) = &state.known.source_outage
@@ -179,7 +179,7 @@ pub(super) fn sources(
     // A scan cannot confirm that the owners in a copy are current, since they are no part of a version.
     // A copy does not show which entries the sources leave out, and a sync between locations must not remove those.
     let needs_sources = inputs.operation.spec.keep_owners
-        || inputs.operation.spec.keep_locks
+        || state.action.mirror().keep_locks
         || location_sync::applies(inputs.operation)
         || state.known.has_unreadable_files();
     let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));
@@ -192,7 +192,7 @@ pub(super) fn sources(
     }
     match rescan::problem(&state.known, inputs.clusters) {
         None => Ok(if direct.is_some() { all } else { copies }),
-        Some(why) if inputs.operation.spec.allow_stale => {
+        Some(why) if state.action.sync().allow_stale => {
             state.status.passes.source_problem = Some(why);
             sources(state, dataset, target, uri)
         }
@@ -220,7 +220,7 @@ fn could_fall_back(state: &State<'_>, work: &MigrateWork, report: &MigrateReport
 /// Returns the report of a pass. If the pass failed and `allowStale` would help, the failure message suggests that
 /// option.
 pub(super) fn with_advice(state: &State<'_>, work: &MigrateWork, mut report: MigrateReport) -> MigrateReport {
-    if !state.inputs.operation.spec.allow_stale && could_fall_back(state, work, &report) {
+    if !state.action.sync().allow_stale && could_fall_back(state, work, &report) {
         report.problem.iter_mut().for_each(|problem| problem.message += &advice(state));
     }
     report
@@ -228,7 +228,7 @@ pub(super) fn with_advice(state: &State<'_>, work: &MigrateWork, mut report: Mig
 
 /// Whether a pass could not list the sources, and the next pass should read a copy instead. If so, records the reason.
 pub(super) fn falls_back(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
-    let falls_back = state.inputs.operation.spec.allow_stale && could_fall_back(state, work, report);
+    let falls_back = state.action.sync().allow_stale && could_fall_back(state, work, report);
     if falls_back {
         state.status.passes.source_problem = Some(failure(report).1.to_owned());
     }
@@ -273,10 +273,11 @@ pub(super) fn ended(
     // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
     let had_files =
         state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
-    let expects_files = had_files && !spec.allow_empty && state.status.version.is_none();
+    let options = state.action.sync();
+    let expects_files = had_files && !state.action.mirror().allow_empty && state.status.version.is_none();
     // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
     // copy.
-    let may_be_behind = is_stale(state, work) || (spec.allow_stale && !spec.version.is_empty());
+    let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());
     done += note_attributes(state, work, report);
     protection::ended(state, work, report);
     let version = report.version.as_ref().map(|version| match state.home_of(work) {
@@ -289,7 +290,7 @@ pub(super) fn ended(
     match &version {
         // In a first pass there is nothing to delete, so the limit on deletions cannot detect an unmounted source
         // volume.
-        Some(version) if is_complete && version.totals.files == 0 && expects_files && !spec.no_delete => {
+        Some(version) if is_complete && version.totals.files == 0 && expects_files && !options.no_delete => {
             return Err((Reason::SourceEmpty, format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty")));
         }
         Some(version) if is_complete => {

@@ -8,7 +8,7 @@ use super::start::{self, Request};
 use crate::copies::cutover;
 use crate::file_report::FileReason;
 use crate::kinds::dataset::{Cutover, OldSources};
-use crate::kinds::{Dataset, DatasetStatus, MigrateVerify, OperationPhase, Storage, StorageSpec};
+use crate::kinds::{Dataset, DatasetStatus, MigrateAction, MigrateVerify, OperationPhase, Storage, StorageSpec};
 use crate::protocol::desired::{Comparison, Endpoint, Task};
 use crate::protocol::features;
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -30,7 +30,7 @@ fn names(dataset: &Dataset) -> String {
 
 /// Assigns the pass that lists the old sources.
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
-    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let inputs = state.inputs;
     let Some((cutover, mirror)) = dataset.cutover().zip(route::mount_endpoints(dataset).pop()) else {
         return state
             .fail(Reason::NotCutOver, "the dataset reads from the sources in its spec, so it has no old source");
@@ -58,11 +58,12 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         };
         return unlisted(state, dataset, &why);
     };
-    if spec.old_source && old.root.is_empty() {
+    let is_verification = matches!(state.action, MigrateAction::VerifyOldSource(_));
+    if is_verification && old.root.is_empty() {
         return state.fail(Reason::NotChecked, "the record of what was cut over was deleted with its Storage");
     }
     // For an undo, an agent that is too old to compare sources counts the files in an ordinary dry run instead.
-    let compares = spec.old_source
+    let compares = is_verification
         || inputs.clusters.get(&executor).is_some_and(|it| features::supports(it, features::SOURCE_COMPARISON));
     let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
     let (target, uri) = (&Storage::new("", "", StorageSpec::default()), mirror.uri.clone());
@@ -72,7 +73,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     work.target = Endpoint { filter: Default::default(), ..mirror };
     if let Some(pass) = &mut work.pass {
         pass.dry_run = true;
-        pass.comparison = compares.then(|| Comparison { root: spec.old_source.then_some(old.root) });
+        pass.comparison = compares.then(|| Comparison { root: is_verification.then_some(old.root) });
     }
     state.wait(format!("waiting until {} has listed {}", route.executor, names(dataset)));
     Next::Assign(route.executor, Box::new(work))
@@ -80,7 +81,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 fn unlisted(state: &mut State<'_>, dataset: &Dataset, why: &str) -> Next {
     let problem = format!("the old source {} cannot be listed ({why})", names(dataset));
-    if state.inputs.operation.spec.undo {
+    if matches!(state.action, MigrateAction::UndoCutover(_)) {
         return refuse_undo(state, dataset, Reason::SourceUnreadable, &problem, "make it readable and try again");
     }
     state.fail(Reason::NotChecked, &problem)
@@ -97,7 +98,7 @@ pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
         return Next::Continue;
     };
     let Some(result) = &report.result else { return unlisted(state, dataset, failure(report).1) };
-    if !state.inputs.operation.spec.undo {
+    if !matches!(state.action, MigrateAction::UndoCutover(_)) {
         return verified(state, dataset, cutover, result);
     }
     let Changes { added, changed, renamed, compared, unchanged, .. } = result.changes;

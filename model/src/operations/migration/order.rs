@@ -20,7 +20,7 @@ fn conflict(one: &DataMigrate, other: &DataMigrate) -> bool {
         _ if one.fans_out() || other.fans_out() || one.copies_beside(other) => false,
         // A cutover from a lost source is not queued behind syncs. Their passes stop for it, and it waits separately
         // for a pass over the copy that it chooses.
-        (Cutover, Sync) if one.spec.source_lost => false,
+        (Cutover, Sync) if one.spec.action().replaces_lost_source() => false,
         (Sync, Copy | Move) | (Copy | Move, Sync) => false,
         (Sync, Sync | Verify | Cutover) | (Verify | Cutover, Sync) | (Verify, Verify) => same_storage,
         _ => true,

@@ -91,7 +91,7 @@ pub(super) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> boo
     let is_overdue = state.status.operation.problem.as_ref().zip(work.pass.as_ref()).is_some_and(|(problem, pass)| {
         problem.since.duration_since(pass.assigned) < SOURCE_PATIENCE
             && state.status.operation.progress.bytes_done == 0
-            && (spec.allow_stale || now.duration_since(problem.since) >= SOURCE_PATIENCE)
+            && (state.action.sync().allow_stale || now.duration_since(problem.since) >= SOURCE_PATIENCE)
     });
     if !is_overdue || spec.follow.is_some() || !work.updates_mirror() || work.root.is_some() {
         return false;
@@ -105,7 +105,8 @@ pub(super) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> boo
 pub(super) fn is_obsolete(state: &State<'_>, work: &MigrateWork) -> bool {
     let inputs = state.inputs;
     let mut peers = inputs.peers.iter().map(|peer| peer.migration);
-    let is_declared_lost = peers.any(|peer| peer.spec.source_lost && !peer.spec.common.dry_run && !peer.is_cancelled());
+    let is_declared_lost = peers
+        .any(|peer| peer.spec.action().replaces_lost_source() && !peer.spec.common.dry_run && !peer.is_cancelled());
     let is_cut_over = || {
         inputs.dataset.is_some_and(|it| {
             it.cutover().is_some() && route::refreshed_sources(&work.sources, it, inputs.storages).is_none()

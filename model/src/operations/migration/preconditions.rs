@@ -41,7 +41,7 @@ fn preconditions(
         MigrateMode::Copy | MigrateMode::Move => "choose another Storage",
         MigrateMode::Verify => "it is not repaired while that is so",
     };
-    let only_checks = spec.mode == MigrateMode::Verify || spec.source_lost;
+    let only_checks = spec.mode == MigrateMode::Verify || state.action.replaces_lost_source();
     let storage = if only_checks { checked_storage(state) } else { state.storage() };
     let is_itself = |home: &&Home| {
         let is_same_kind = only_checks || home.mirror != spec.mode.makes_new_copy();
@@ -113,7 +113,7 @@ pub(super) fn check_place(state: &mut State<'_>, dataset: &Dataset, storage: &St
 
 /// Whether the user has set `takeOver`, and no pass has used it yet.
 pub(super) fn takes_over(state: &State<'_>) -> bool {
-    state.inputs.operation.spec.take_over && !state.status.passes.took_over
+    state.action.takes_over() && !state.status.passes.took_over
 }
 
 /// Whether a sync between locations tries a copy again that is known to have a conflict. That raises the claim's counter,
@@ -145,7 +145,7 @@ pub(super) fn attach(state: &mut State<'_>, executor: &str, work: &mut MigrateWo
         work.folders = folders::check(&dataset, reader, inputs.clusters);
     }
     let spec = &inputs.operation.spec;
-    let only_reads = spec.undo || spec.old_source || (*work.task() == Task::Check && work.sources.is_empty());
+    let only_reads = state.action.reads_old_sources() || (*work.task() == Task::Check && work.sources.is_empty());
     // An import needs no overlap check, because it is meant to write into the dataset's source.
     if only_reads || spec.to.dataset.is_some() {
         return Ok(());

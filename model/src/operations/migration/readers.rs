@@ -4,7 +4,7 @@ use super::buckets;
 use super::context::State;
 use super::rules::{self, DELETE_FOREIGN};
 use crate::display::first_paths;
-use crate::kinds::MigrateMode;
+use crate::kinds::{MigrateAction, MigrateMode};
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::PassResult;
 use crate::reason::Reason;
@@ -17,18 +17,19 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, result: &PassRes
         state.status.tables.clone_from(tables);
     }
     let spec = &state.inputs.operation.spec;
-    if spec.mode != MigrateMode::Cutover || spec.source_lost || spec.undo || work.writes_tables() {
+    let MigrateAction::Cutover(options) = state.action else { return };
+    if work.writes_tables() {
         return;
     }
     if let Some(found) = &result.warnings {
         state.status.warnings.clone_from(found);
     }
     let mut own = buckets::lost_locks(spec, result);
-    if !spec.relocate_tables {
+    if !options.relocate_tables {
         own.extend(iceberg_warning(state, work, result));
         own.extend(rules::table_problems(state).map(|it| format!("these tables may still need the old place: {it}")));
     }
-    if spec.allow_left_out && result.changes.foreign_in_tables > 0 {
+    if options.allow_left_out && result.changes.foreign_in_tables > 0 {
         own.push(foreign_files(&result.changes, &result.foreign_in_tables));
     }
     own.retain(|warning| !state.status.warnings.contains(warning));
@@ -62,10 +63,12 @@ fn foreign_files(changes: &Changes, paths: &[String]) -> String {
 /// files.
 pub(super) fn refusal(state: &State<'_>, changes: &Changes, paths: &[String]) -> Option<(Reason, String)> {
     let spec = &state.inputs.operation.spec;
-    (spec.mode == MigrateMode::Cutover && !spec.allow_left_out && changes.foreign_in_tables > 0).then(|| {
-        (
-            Reason::ForeignFiles,
-            format!("{}; {DELETE_FOREIGN}, and --allow-left-out keeps them", foreign_files(changes, paths)),
-        )
-    })
+    (spec.mode == MigrateMode::Cutover && !state.action.cutover().allow_left_out && changes.foreign_in_tables > 0).then(
+        || {
+            (
+                Reason::ForeignFiles,
+                format!("{}; {DELETE_FOREIGN}, and --allow-left-out keeps them", foreign_files(changes, paths)),
+            )
+        },
+    )
 }

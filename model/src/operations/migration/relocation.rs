@@ -83,7 +83,7 @@ pub(super) fn finish(state: &mut State<'_>, mut message: String) -> Next {
     }
     if let Some(problems) = table_problems(state) {
         message += &format!("; warning: these tables were not relocated, and still need the old place: {problems}");
-        if !operation.spec.allow_left_out {
+        if !state.action.cutover().allow_left_out {
             return state.fail(Reason::NotRelocated, &message);
         }
     }

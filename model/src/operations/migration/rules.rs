@@ -6,7 +6,6 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::State;
-use crate::kinds::MigrateMode;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
 use crate::reason::Reason;
@@ -23,18 +22,19 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
     let own = || recently_removed(state, operation.target().unwrap_or_default());
     let is_at_rules_path = operation.metadata.annotations.contains_key(FOR_RULE)
         && spec.to.storage.as_ref().is_some_and(|storage| !storage.path.is_empty());
+    let mirror = state.action.mirror();
     MirrorRules {
         max_delete: spec.max_delete,
         recently_removed: inherited().unwrap_or_else(own),
-        allow_empty: spec.allow_empty,
-        keep_foreign: spec.keep_foreign,
-        takes_equal: spec.keep_foreign && is_at_rules_path,
-        delete_before: spec.delete_before,
-        delete_foreign: spec.delete_foreign,
-        no_delete: spec.no_delete,
+        allow_empty: mirror.allow_empty,
+        keep_foreign: mirror.keep_foreign,
+        takes_equal: mirror.keep_foreign && is_at_rules_path,
+        delete_before: mirror.delete_before,
+        delete_foreign: mirror.delete_foreign,
+        no_delete: state.action.sync().no_delete,
         skips_busy: operation.metadata.annotations.contains_key(FOR_RULE),
         reports_lost: state.copies_other_version() && !operation.metadata.annotations.contains_key(FOR_RULE),
-        accepts_later_commits: spec.mode == MigrateMode::Cutover && spec.allow_left_out,
+        accepts_later_commits: state.action.cutover().allow_left_out,
         // A follower with several targets runs its passes as parts, which have the annotation `RECENTLY_REMOVED`.
         defers_doubtful: spec.follow.is_some()
             || [FOR_RULE, RECENTLY_REMOVED].iter().any(|it| operation.metadata.annotations.contains_key(*it)),
@@ -190,8 +190,8 @@ pub(super) fn table_problems(state: &State<'_>) -> Option<String> {
 
 /// Why a cutover must not switch, if some of its tables cannot be relocated.
 pub(super) fn table_refusal(state: &State<'_>) -> Option<(Reason, String)> {
-    let spec = &state.inputs.operation.spec;
-    if !spec.relocate_tables || spec.allow_left_out {
+    let options = state.action.cutover();
+    if !options.relocate_tables || options.allow_left_out {
         return None;
     }
     let problems = table_problems(state)?;

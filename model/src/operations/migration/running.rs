@@ -20,7 +20,7 @@ pub(super) const STOPPED_RELOCATION: &str =
 
 /// The work with the current addresses and Secrets of its relay, sources and target.
 pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork) -> MigrateWork {
-    let reads_old_sources = inputs.operation.spec.undo || inputs.operation.spec.old_source;
+    let reads_old_sources = inputs.operation.spec.action().reads_old_sources();
     let is_import = external::source(inputs.operation).is_some();
     let dataset = if is_import || reads_old_sources { None } else { inputs.dataset };
     let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));

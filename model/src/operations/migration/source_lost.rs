@@ -116,7 +116,7 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
     state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
     let advice = match checked.result {
         CheckResult::Intact => None,
-        CheckResult::Damaged if operation.spec.allow_left_out => None,
+        CheckResult::Damaged if state.action.cutover().allow_left_out => None,
         CheckResult::Damaged => Some(format!(
             "`fluvial op report {name}` lists the lost files; go on without them with --allow-left-out, or choose another copy \
              with --to"

@@ -15,7 +15,7 @@ use crate::reason::Reason;
 pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> bool {
     let Task::Mirror { rules, .. } = work.task() else { return false };
     let is_full = report.problem.as_ref().is_some_and(|problem| problem.retrying && problem.reason == Reason::NoSpace);
-    let removes_first_now = state.inputs.operation.spec.delete_before && !rules.delete_before;
+    let removes_first_now = state.action.mirror().delete_before && !rules.delete_before;
     is_full && work.updates_mirror() && (removes_first_now || fewer_roots(state, work).is_some())
 }
 

@@ -8,7 +8,7 @@ use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{MigratePlan, Room};
-use crate::kinds::{Dataset, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
+use crate::kinds::{Dataset, MigrateAction, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::operations::{chosen_version, hold_up};
 use crate::protocol::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
 use crate::protocol::features;
@@ -325,7 +325,7 @@ fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> O
 
 /// For a CopyRule's pass: how many bytes it may set aside before its Storage exceeds its capacity.
 fn spare_bytes(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<u64> {
-    state.inputs.operation.spec.max_replace?;
+    state.action.sync().max_replace?;
     let own = state.known.homes.iter().find(|home| home.is_in(target) && home.uri == uri.to_string())?;
     let others = target.allocated_bytes().saturating_sub(own.bytes);
     Some(target.spec.capacity_bytes?.saturating_sub(others).saturating_sub(state.total_bytes()))
@@ -342,12 +342,11 @@ fn accepted_root(state: &State<'_>) -> Option<String> {
 /// What the pass does about tables. Without `relocateTables`, only the first pass of a cutover reads their metadata
 /// files, because the later passes must finish before the deadline.
 fn relocation_step(state: &State<'_>) -> Option<Relocation> {
-    let spec = &state.inputs.operation.spec;
-    if spec.relocate_tables {
+    if state.action.cutover().relocate_tables {
         return Some(Relocation::Check { checked: state.status.root.clone() });
     }
-    let is_first_pass =
-        spec.mode == MigrateMode::Cutover && !spec.source_lost && state.status.passes.deadline.is_none();
+    let is_first_pass = matches!(state.action, MigrateAction::Cutover(_) | MigrateAction::UndoCutover(_))
+        && state.status.passes.deadline.is_none();
     is_first_pass.then_some(Relocation::Warn)
 }
 
@@ -356,7 +355,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
     let (reads_own_sources, is_check) = (route.source.root.is_none(), request.task == Task::Check);
     let relocation = if is_check { None } else { relocation_step(state) };
     // The passes of a cutover that look for problems with tables also look for locks that it would leave behind.
-    let warns_of_locks = relocation.is_some() && !operation.spec.keep_locks;
+    let warns_of_locks = relocation.is_some() && !state.action.mirror().keep_locks;
     let pass = Pass {
         number: state.status.passes.ended + 1,
         task: request.task.clone(),
@@ -367,14 +366,19 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         follows: if reads_own_sources { follow::changes(state) } else { None },
         // Only the first pass of a cutover reads every file. The later passes just detect writers, and must finish
         // before the deadline.
-        reads_source: operation.spec.read_source && state.status.passes.deadline.is_none(),
-        server_side: operation.spec.server_side && matches!(request.task, Task::Mirror { .. }),
+        reads_source: state.action.reads_every_file() && state.status.passes.deadline.is_none(),
+        server_side: state.action.mirror().server_side && matches!(request.task, Task::Mirror { .. }),
         keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
-        keeps_locks: operation.spec.keep_locks && matches!(request.task, Task::Mirror { .. }),
+        keeps_locks: state.action.mirror().keep_locks && matches!(request.task, Task::Mirror { .. }),
         copies_while_listing: state.total_files() >= LARGE_LISTING,
         has_fallback: false,
         probes: private_stores::to_probe(state, route, request.target),
-        replace_limit: route.source.root.clone().or_else(|| state.known.root.clone()).zip(operation.spec.max_replace),
+        replace_limit: route
+            .source
+            .root
+            .clone()
+            .or_else(|| state.known.root.clone())
+            .zip(state.action.sync().max_replace),
         replace_base: if reads_own_sources { accepted_root(state) } else { None },
         spare_bytes: spare_bytes(state, request),
         imports_kept: false,
@@ -437,7 +441,9 @@ fn measure(
         let may_copy = if spec.mode.makes_new_copy() {
             state.known.digested
         } else {
-            spec.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
+            state.action.mirror().server_side
+                && request.verify == MigrateVerify::Checksum
+                && proves_copies(&request.uri)
         };
         expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), may_copy, plan)
     });
@@ -446,7 +452,8 @@ fn measure(
         "server-side".clone_into(&mut plan.route);
     }
     if matches!(request.task, Task::Mirror { .. }) && plan.bytes > 0 {
-        plan.server_side = server_side_note(spec.server_side, request, route, &traffic).unwrap_or_default();
+        plan.server_side =
+            server_side_note(state.action.mirror().server_side, request, route, &traffic).unwrap_or_default();
     }
     traffic
 }

@@ -79,7 +79,7 @@ pub(super) fn suggestion(
     let spec = &state.inputs.operation.spec;
     let applies = spec.common.dry_run
         && matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover)
-        && !spec.server_side
+        && !state.action.mirror().server_side
         && spec.restore_archived.is_none()
         && direct.relay.is_none()
         && direct.source.endpoints.iter().all(|endpoint| !endpoint.is_home);

@@ -61,8 +61,8 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     let expects_files = state.inputs.dataset.is_some_and(rescan::expects_files) && state.status.version.is_none();
     if version.totals.files == 0
         && expects_files
-        && !state.inputs.operation.spec.allow_empty
-        && !state.inputs.operation.spec.no_delete
+        && !state.action.mirror().allow_empty
+        && !state.action.sync().no_delete
     {
         return state.fail(Reason::SourceEmpty, &format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty"));
     }

@@ -2,6 +2,7 @@
 
 use fluvial_base::manifest::RelativePath;
 
+use super::action::MigrateAction;
 use super::external::ONLY_FOR_CLAIMS;
 use super::{DataEnd, DataMigrate, DatasetRef, ExternalStorage, MAX_TARGETS, MigrateMode, StorageRef};
 use crate::field::{FieldErrors, Path};
@@ -36,8 +37,7 @@ impl DataMigrate {
             return self.check_targets(&to.key("storages"), errors);
         }
         let Some(outside) = &self.spec.to.external_storage else {
-            let is_optional = self.spec.mode == MigrateMode::Verify || self.spec.undo || self.spec.source_lost;
-            if self.target().map_or(!is_optional, str::is_empty) {
+            if self.target().map_or_else(|| self.spec.action().copies_dataset(), str::is_empty) {
                 errors.required(&to.key("storage").key("name"), "the Storage to migrate to");
             }
             return;
@@ -113,44 +113,13 @@ impl DataMigrate {
     /// Validates the fields that belong to some modes only.
     pub(super) fn check_mode(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
-        for (field, is_set, mode, name) in [
-            ("follow", spec.follow.is_some(), MigrateMode::Sync, "sync"),
-            ("allowStale", spec.allow_stale, MigrateMode::Sync, "sync"),
-            ("keepOwners", spec.keep_owners && self.target_claim().is_none(), MigrateMode::Sync, "sync"),
-            ("noDelete", spec.no_delete, MigrateMode::Sync, "sync"),
-            ("repair", spec.repair, MigrateMode::Verify, "verify"),
-            ("undo", spec.undo, MigrateMode::Cutover, "cutover"),
-            ("sourceLost", spec.source_lost, MigrateMode::Cutover, "cutover"),
-            ("maxReplace", spec.max_replace.is_some(), MigrateMode::Sync, "sync"),
-            ("allowLeftOut", spec.allow_left_out, MigrateMode::Cutover, "cutover"),
-            ("relocateTables", spec.relocate_tables, MigrateMode::Cutover, "cutover"),
-            ("oldSource", spec.old_source, MigrateMode::Verify, "verify"),
-            ("deadlineSeconds", spec.deadline_seconds.is_some(), MigrateMode::Cutover, "cutover"),
-        ] {
-            if is_set && spec.mode != mode {
-                errors.push(&at.key(field), format!("needs mode {name}"));
-            }
-        }
-        for (field, is_set) in [
-            ("allowEmpty", spec.allow_empty),
-            ("keepForeign", spec.keep_foreign),
-            ("deleteBefore", spec.delete_before),
-            ("deleteForeign", spec.delete_foreign),
-            ("serverSide", spec.server_side),
-            ("keepLocks", spec.keep_locks),
-            ("through", !spec.through.is_empty()),
-        ] {
-            if is_set && !matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover) {
-                errors.push(&at.key(field), "needs mode sync or cutover");
-            }
-        }
-        if spec.delete_foreign && spec.keep_foreign {
-            errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
+        for (field, modes) in spec.misplaced_options() {
+            errors.push(&at.key(field), format!("needs mode {modes}"));
         }
         for (field, is_set) in
             [("restoreArchived", spec.restore_archived.is_some()), ("storageClass", !spec.storage_class.is_empty())]
         {
-            if is_set && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
+            if is_set && !spec.action().copies_dataset() {
                 errors.push(&at.key(field), "must not be set for a verification, or with undo or sourceLost");
             }
         }
@@ -162,6 +131,14 @@ impl DataMigrate {
                 &spec.storage_class,
                 "must be the name of a class, such as STANDARD_IA",
             );
+        }
+    }
+
+    /// Validates the options that exclude or need each other.
+    pub(super) fn check_combinations(&self, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        if spec.delete_foreign && spec.keep_foreign {
+            errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
         }
         let reads_copies = spec.allow_stale || spec.undo || spec.source_lost || !spec.version.is_empty();
         if spec.keep_locks && (reads_copies || spec.follow.is_some() || !spec.through.is_empty() || self.fans_out()) {
@@ -178,7 +155,12 @@ impl DataMigrate {
         if spec.allow_stale && spec.follow.is_some() {
             errors.push(&at.key("allowStale"), "must not be set with follow: a follower waits for its source");
         }
-        if spec.read_source && !spec.old_source && (spec.mode != MigrateMode::Cutover || spec.undo) {
+        if spec.read_source
+            && !matches!(
+                spec.action(),
+                MigrateAction::VerifyOldSource(_) | MigrateAction::Cutover(_) | MigrateAction::ReplaceLostSource(_)
+            )
+        {
             errors.push(&at.key("readSource"), "needs oldSource, or mode cutover without undo");
         }
         if spec.old_source && (spec.repair || self.target().is_some()) {
@@ -221,7 +203,7 @@ impl DataMigrate {
         if spec.bytes_per_second == Some(0) {
             errors.push(&at.key("bytesPerSecond"), "must be at least 1; omit it to copy without a limit");
         }
-        if spec.bytes_per_second.is_some() && (spec.mode == MigrateMode::Verify || spec.undo || spec.source_lost) {
+        if spec.bytes_per_second.is_some() && !spec.action().copies_dataset() {
             errors.push(&at.key("bytesPerSecond"), "must not be set for a verification, or with undo or sourceLost");
         }
     }
