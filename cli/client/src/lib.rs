@@ -27,8 +27,9 @@ mod location;
 pub mod nouns;
 pub mod objects;
 pub mod output;
+mod scans;
 pub mod signals;
 pub mod status;
-mod wait;
+pub mod wait;
 
 pub use self::command::Command;

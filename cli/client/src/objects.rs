@@ -4,20 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_kinds::resource::{KindInfo, Resource, Scope};
 use fluvial_kinds::tolerant::{self, JsonSchema, Unknown};
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
 use crate::output;
-
-/// The poll interval while waiting for an object.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+use crate::wait::{self, Check};
 
 /// The API path of all objects of a kind in a namespace, or of one.
 pub fn path(info: &KindInfo, namespace: &str, name: Option<&str>) -> String {
@@ -114,26 +111,13 @@ pub async fn until<R: Resource, T>(
     what: &str,
     mut evaluate: impl FnMut(Option<R>) -> Result<Option<T>>,
 ) -> Result<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match get(client, namespace, name).await {
-            Err(error)
-                if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::is_transient) => {}
-            object => {
-                if let Some(found) = evaluate(object?)? {
-                    return Ok(found);
-                }
-            }
-        }
-        if Instant::now() >= deadline {
-            bail!(
-                "{what} is not done after {limit:?}; it is still in progress: check its status with `fluvial get \
-                 {} {name}`",
-                R::INFO.singular
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let check = async |_: &mut _| Ok(evaluate(get(client, namespace, name).await?)?.map_or(Check::QUIET, Check::Done));
+    wait::until(limit, check).await?.map_err(|why| {
+        anyhow!(
+            "{what} is not done after {limit:?}{why}; it is still in progress: check its status with `fluvial get {} {name}`",
+            R::INFO.singular
+        )
+    })
 }
 
 /// Reads an object that must exist.

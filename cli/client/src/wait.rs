@@ -1,11 +1,10 @@
-//! What all waiting commands share: they print why they wait, and say what Ctrl-C leaves behind.
+//! How commands wait. Each wait is a small check that [`until`] repeats, so all of them have a deadline, survive an outage
+//! of the hub, and print why they wait.
 
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_kinds::kinds::Dataset;
-use fluvial_kinds::kinds::dataset::scanned;
-use fluvial_kinds::meta::ConditionStatus;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::Method;
@@ -14,16 +13,69 @@ use kube::Client;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::client::{self, Call, JSON};
-use crate::{objects, output};
+use crate::client::{self, Call, Failure, JSON};
+use crate::output;
 
 /// Short waits print nothing, and long ones at most one line in this time.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two checks doubles from the first of these to the second, so that short waits end quickly.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// An error that means that an object's settings are probably wrong, so that waiting longer will not help.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Unusable(pub String);
+
+/// What one check of a wait has found.
+pub enum Check<T> {
+    Done(T),
+    /// Not yet, for this reason. An empty reason is not printed.
+    Waiting(String),
+}
+
+impl<T> Check<T> {
+    /// Not yet, for no reason that is worth printing.
+    pub const QUIET: Self = Self::Waiting(String::new());
+}
+
+/// The deadline of a wait has passed. It displays as `: REASON`, or as nothing if the last check gave no reason.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TimedOut(String);
+
+impl fmt::Display for TimedOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() { Ok(()) } else { write!(f, ": {}", output::plain(&self.0)) }
+    }
+}
+
+/// Repeats `check` until it is done or `limit` has passed. It checks at least once, and a transient failure of the hub
+/// counts as one more reason to wait.
+///
+/// # Errors
+/// Any other error of `check`.
+pub async fn until<T>(
+    limit: Duration,
+    mut check: impl AsyncFnMut(&mut Wait) -> Result<Check<T>>,
+) -> Result<Result<T, TimedOut>> {
+    let deadline = Instant::now() + limit;
+    let mut wait = Wait { reason: WaitReason::new(), changes: None };
+    let mut pause = FIRST_PAUSE;
+    loop {
+        let reason = match check(&mut wait).await {
+            Ok(Check::Done(value)) => return Ok(Ok(value)),
+            Ok(Check::Waiting(reason)) => reason,
+            Err(error) if error.downcast_ref().is_some_and(Failure::is_transient) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        if Instant::now() >= deadline {
+            return Ok(Err(TimedOut(reason)));
+        }
+        wait.reason.update(&reason);
+        wait.pause(pause).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+    }
+}
 
 /// The current reason for a wait. Changes are printed to stderr.
 pub(crate) struct WaitReason {
@@ -39,32 +91,38 @@ impl WaitReason {
         Self { current: String::new(), changed_at: now, printed: String::new(), printed_at: now }
     }
 
-    /// Records the reason and returns how long it has been the same.
-    pub(crate) fn update(&mut self, reason: &str) -> Duration {
+    pub(crate) fn update(&mut self, reason: &str) {
         if self.current != reason {
-            (self.current, self.changed_at) = (reason.to_owned(), Instant::now());
+            reason.clone_into(&mut self.current);
+            self.changed_at = Instant::now();
         }
         if !reason.is_empty() && self.printed != reason && self.printed_at.elapsed() >= LINE_INTERVAL {
             let lead = if reason.starts_with("waiting ") { "" } else { "waiting: " };
             eprintln!("{lead}{}", output::plain(reason));
-            (self.printed, self.printed_at) = (reason.to_owned(), Instant::now());
+            reason.clone_into(&mut self.printed);
+            self.printed_at = Instant::now();
         }
-        self.changed_at.elapsed()
     }
 }
 
-/// The pause between two polls of an object, which a change of the object ends early.
-///
-/// Changes are noticed through a watch, which is only an optimization. If the user may not watch, or the watch breaks,
-/// every pause has its full length.
-#[derive(Default)]
-pub(crate) struct Pause(Option<BoxStream<'static, ()>>);
+/// A running wait, as its checks see it.
+pub struct Wait {
+    reason: WaitReason,
+    /// A change of the watched object ends a pause early. This is only an optimization: if the user may not watch, or
+    /// the watch breaks, every pause has its full length.
+    changes: Option<BoxStream<'static, ()>>,
+}
 
-impl Pause {
+impl Wait {
+    /// For how long the checks have given this reason without interruption.
+    pub(crate) fn lasted(&self, reason: &str) -> Duration {
+        if self.reason.current == reason { self.reason.changed_at.elapsed() } else { Duration::ZERO }
+    }
+
     /// Starts to watch for changes to `object`, which was read from `path`. Later calls do nothing.
     pub(crate) fn watch(&mut self, client: &Client, path: &str, object: &Value) {
         let version = object["metadata"]["resourceVersion"].as_str();
-        let (None, Some((all, name)), Some(version)) = (&self.0, path.rsplit_once('/'), version) else { return };
+        let (None, Some((all, name)), Some(version)) = (&self.changes, path.rsplit_once('/'), version) else { return };
         let only = format!("metadata.name={name}");
         let query = [("watch", "true"), ("resourceVersion", version), ("fieldSelector", only.as_str())];
         let (client, path) = (client.clone(), client::with_query(all, query));
@@ -76,11 +134,11 @@ impl Pause {
                 Some(((), Some(answer)))
             })
         };
-        self.0 = Some(stream::once(events).flatten().chain(stream::pending()).boxed());
+        self.changes = Some(stream::once(events).flatten().chain(stream::pending()).boxed());
     }
 
-    pub(crate) async fn at_most(&mut self, limit: Duration) {
-        match &mut self.0 {
+    async fn pause(&mut self, limit: Duration) {
+        match &mut self.changes {
             Some(changes) => _ = tokio::time::timeout(limit, changes.next()).await,
             None => tokio::time::sleep(limit).await,
         }
@@ -99,13 +157,36 @@ pub(crate) async fn interruptible<T>(object: &str, work: impl Future<Output = Re
     }
 }
 
-/// Why a dataset's sources have not been listed, if known. Mounts and operations wait for that listing.
-pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
-    let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
-    let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
-    // A missing engine is often why the sources cannot be read.
-    let fallback =
-        status.conditions.iter().find(|condition| condition.reason == fluvial_kinds::kinds::dataset::FALLBACK);
-    let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
-    (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_of_the_hub_does_not_end_a_wait() {
+        let mut checks = vec![Ok(Check::Done(7)), Ok(Check::QUIET), Err(anyhow!(Failure::Silent).context("reading"))];
+        assert_eq!(until(LIMIT, async |_| checks.pop().unwrap()).await.unwrap(), Ok(7));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_error_ends_a_wait_at_once() {
+        let started = Instant::now();
+        let error = until::<()>(LIMIT, async |_| bail!("refused")).await.unwrap_err();
+        assert_eq!((error.to_string().as_str(), started.elapsed()), ("refused", Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_times_out_with_its_last_reason() {
+        let started = Instant::now();
+        let check = async |wait: &mut Wait| {
+            let is_first = started.elapsed() < LIMIT / 2;
+            assert_eq!(wait.lasted("another"), Duration::ZERO);
+            Ok(Check::<()>::Waiting(if is_first { "first" } else { "last" }.to_owned()))
+        };
+        assert_eq!(until(LIMIT, check).await.unwrap().unwrap_err().to_string(), ": last");
+        assert!((LIMIT..=LIMIT + LONGEST_PAUSE).contains(&started.elapsed()));
+    }
 }

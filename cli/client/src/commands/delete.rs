@@ -5,24 +5,21 @@ pub(crate) mod copies;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_kinds::resource::Resource;
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use self::copies::{CopyOptions, Target};
 use super::{apply, grant_impact};
 use crate::args::{Namespace, duration};
 use crate::client::{self, Failure, JSON};
 use crate::kinds::{Kind, Kinds};
-use crate::wait::Unusable;
+use crate::wait::{self, Check, Unusable};
 use crate::{objects, output};
 
-/// The poll interval while waiting for a deletion.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const UNDO_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
@@ -158,19 +155,20 @@ fn uid(object: &Value) -> Option<&str> {
 /// # Errors
 /// On timeout; the deletion continues.
 pub(crate) async fn gone(client: &Client, path: &str, object: &Value, within: Duration) -> Result<()> {
-    let deadline = Instant::now() + within;
     let mut last = object.clone();
-    loop {
-        match client::get(client, path, JSON).await {
-            Ok(now) if uid(&now) != uid(object) => return Ok(()),
-            Ok(now) => last = now,
-            Err(failure) if failure.is_not_found() => return Ok(()),
-            Err(failure) if failure.is_transient() && Instant::now() < deadline => {}
-            Err(failure) => return Err(failure.into()),
+    let deleted = wait::until(within, async |_| match client::get(client, path, JSON).await {
+        Ok(now) if uid(&now) == uid(object) => {
+            last = now;
+            Ok(Check::QUIET)
         }
-        if Instant::now() >= deadline {
-            bail!("the object is still there after {within:?} and waits for {}; deletion continues", finalizers(&last));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        Err(failure) if !failure.is_not_found() => Err(failure.into()),
+        _ => Ok(Check::Done(())),
+    })
+    .await?;
+    deleted.map_err(|why| {
+        anyhow!(
+            "the object is still there after {within:?} and waits for {}{why}; deletion continues",
+            finalizers(&last)
+        )
+    })
 }

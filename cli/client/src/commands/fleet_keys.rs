@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
 use fluvial_base::health::{Finding, Severity};
 use fluvial_kinds::kinds::core::SYSTEM_NAMESPACE;
@@ -21,14 +21,13 @@ use tokio::time::Instant;
 use crate::args::duration;
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
+use crate::wait::{self, Check};
 use crate::{objects, output};
 
 /// The namespace in which earlier releases stored the keys. A Secret reference without a namespace also means this one.
 pub(super) const OLD_NAMESPACE: &str = "default";
 /// The label of a Secret that has been copied to the system namespace, and is yet to be deleted.
 const MOVED: &str = "fluvial.io/moved";
-/// The pause between two attempts to delete a Secret that work still uses.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct MoveKeys {
@@ -179,19 +178,23 @@ async fn copy(client: &Client, name: &str) -> Result<()> {
 async fn retire(client: &Client, name: &str, deadline: Instant) -> Result<&'static str> {
     let path = objects::path(&Secret::INFO, OLD_NAMESPACE, Some(name));
     let if_unused = client::with_query(&path, [("requireUnused", "true")]);
-    loop {
-        let Err(failure) = client::write(client, Method::DELETE, &if_unused, None).await else { return Ok("deleted") };
+    let retired = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
+        let Err(failure) = client::write(client, Method::DELETE, &if_unused, None).await else {
+            return Ok(Check::Done("deleted"));
+        };
         match failure.code() {
-            Some(404) => return Ok("deleted"),
-            Some(409) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-            Some(409) => bail!("it stays for work that is under way or paused: run this again when that has ended"),
+            Some(404) => Ok(Check::Done("deleted")),
+            Some(409) => Ok(Check::QUIET),
             Some(422) => {
                 set_moved(client, &path, None).await?;
-                return Ok("stays, because a dataset or another object uses it: editors can still read these keys");
+                Ok(Check::Done("stays, because a dataset or another object uses it: editors can still read these keys"))
             }
-            _ => return Err(failure.into()),
+            _ => Err(failure.into()),
         }
-    }
+    });
+    retired.await?.map_err(|why| {
+        anyhow!("it stays for work that is under way or paused{why}: run this again when that has ended")
+    })
 }
 
 pub(super) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys) -> Result<()> {

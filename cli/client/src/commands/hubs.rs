@@ -6,19 +6,18 @@ mod keys;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow};
 use clap::Subcommand;
 use futures::future::LocalBoxFuture;
 use http::Method;
 use kube::Client;
 use serde_json::Value;
-use tokio::time::Instant;
 
 pub use self::api::HUBS;
-use self::api::POLL_INTERVAL;
 use crate::args::duration;
 use crate::client::{self, Failure, JSON};
 use crate::output;
+use crate::wait::{self, Check};
 
 /// The advice for a fleet that has no leader.
 pub const LOST_MAJORITY: &str = "if most hubs are lost for good, keep the data of the one that is left, and follow \
@@ -114,20 +113,14 @@ fn table(items: &[Value]) -> String {
 pub async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
     client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
     // Two more seconds for a removal that began at the last moment.
-    let deadline = Instant::now() + within + Duration::from_secs(2);
-    loop {
-        match members(client).await {
-            Ok(hubs) if !hubs.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id)) => return Ok(()),
-            Ok(_) => {}
-            Err(failure) if failure.is_transient() => {}
-            Err(failure) => return Err(failure.into()),
-        }
-        if Instant::now() >= deadline {
-            bail!(
-                "hub {id} is still in the fleet after {within:?}, and its removal is cancelled unless it has already \
-                 begun (see `fluvial hub members`). A majority of the remaining hubs must be running"
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let removed = wait::until(within + Duration::from_secs(2), async |_| {
+        let is_member = members(client).await?.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id));
+        Ok(if is_member { Check::QUIET } else { Check::Done(()) })
+    });
+    removed.await?.map_err(|why| {
+        anyhow!(
+            "hub {id} is still in the fleet after {within:?}{why}, and its removal is cancelled unless it has already \
+             begun (see `fluvial hub members`). A majority of the remaining hubs must be running"
+        )
+    })
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::manifest::Digest;
 use fluvial_base::owner::Owner;
@@ -20,20 +20,18 @@ use fluvial_mount::placeholder::is_placeholder;
 use http::Method;
 use kube::Client;
 use nix::unistd::{AccessFlags, Group, Uid, User, access};
-use tokio::time::Instant;
 
 use super::dataset::{name_and_version, scanned};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
+use crate::scans::scan_problem;
 use crate::signals::shutdown_signal;
-use crate::wait::{WaitReason, scan_problem};
+use crate::wait::{self, Check};
 use crate::{objects, output};
 
 /// The poll interval for checking that a mount still exists.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The poll interval while unmounting.
-const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An agent retries a mount forever. The command gives up when the same problem has lasted this long.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(15);
 /// How many digits of a hash a mount's name has: enough to tell the mounts of one dataset apart.
@@ -412,28 +410,34 @@ async fn delete(client: &Client, namespace: &str, name: &str) -> Result<()> {
 
 /// Waits until the mount is ready, and returns its status.
 async fn until_mounted(client: &Client, namespace: &str, name: &str, limit: Duration) -> Result<DatasetMountStatus> {
-    let (mut last, mut waiting) = (String::new(), WaitReason::new());
-    let waited = objects::until::<DatasetMount, _>(client, namespace, name, limit, "the mount", |mount| {
-        let Some(mount) = mount else { bail!("DatasetMount {name} was deleted") };
+    let mut last = String::new();
+    let waited = wait::until(limit, async |wait| {
+        let Some(mount) = objects::get::<DatasetMount>(client, namespace, name).await? else {
+            bail!("DatasetMount {name} was deleted")
+        };
         let status = mount.status.unwrap_or_default();
-        last = status.message.clone();
+        last.clone_from(&status.message);
         match status.phase {
-            DatasetMountPhase::Mounted => Ok(Some(status)),
+            DatasetMountPhase::Mounted => Ok(Check::Done(status)),
             DatasetMountPhase::Failed => bail!("{}", std::mem::take(&mut last)),
             phase => {
-                let lasted = waiting.update(&last);
                 // An engine can take minutes to start. That counts as a failure only once one of its components has
                 // exited.
                 let is_starting = last.is_empty()
                     || (status.effective_reason() == Reason::EngineNotReady && !last.contains(" exited"));
-                if phase == DatasetMountPhase::Mounting && !is_starting && lasted > GIVE_UP_AFTER {
+                if phase == DatasetMountPhase::Mounting && !is_starting && wait.lasted(&last) > GIVE_UP_AFTER {
                     bail!("it has been failing for {GIVE_UP_AFTER:?}");
                 }
-                Ok(None)
+                Ok(Check::Waiting(last.clone()))
             }
         }
     })
     .await;
+    let waited = waited.and_then(|ended| {
+        ended.map_err(|_| {
+            anyhow!("the mount is not done after {limit:?}; it is still in progress: check its status with `fluvial get datasetmount {name}`")
+        })
+    });
     if last.is_empty() { waited } else { waited.with_context(|| format!("mounting: {last}")) }
 }
 
@@ -450,12 +454,8 @@ fn is_occupied(directory: &Path, uid: &str) -> Result<bool> {
 
 /// Waits until the directory is no longer [occupied](is_occupied).
 async fn until_gone(directory: &Path, uid: &str, limit: Duration) -> Result<()> {
-    let deadline = Instant::now() + limit;
-    while is_occupied(directory, uid)? {
-        if Instant::now() >= deadline {
-            bail!("{} is still mounted after {limit:?}: its agent may be disconnected", directory.display());
-        }
-        tokio::time::sleep(UNMOUNT_POLL_INTERVAL).await;
-    }
-    Ok(())
+    let gone =
+        wait::until(limit, async |_| Ok(if is_occupied(directory, uid)? { Check::QUIET } else { Check::Done(()) }));
+    gone.await?
+        .map_err(|_| anyhow!("{} is still mounted after {limit:?}: its agent may be disconnected", directory.display()))
 }

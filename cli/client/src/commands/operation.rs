@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::reason::Reason;
 use fluvial_diagnostics::traces;
@@ -11,18 +11,16 @@ use fluvial_kinds::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::logs;
 use super::progress::{CommonStatus, Progress};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
-use crate::wait::{Pause, scan_problem};
+use crate::scans::scan_problem;
+use crate::wait::{self, Check};
 use crate::{objects, output};
 
-/// The poll interval while waiting for an operation.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default timeout when waiting for an operation.
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -137,7 +135,7 @@ pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Dura
 /// Reports that an operation was created, and waits for it if requested.
 ///
 /// # Errors
-/// See [`wait`].
+/// See [`wait()`].
 pub(crate) async fn report_created(
     client: &Client,
     named: Named<'_>,
@@ -305,65 +303,58 @@ pub(crate) async fn follow(
 ) -> Result<Value> {
     let (info, namespace, name) = named;
     let path = path(info, namespace, name)?;
-    let deadline = Instant::now() + within;
     let mut reason = String::new();
-    let (mut first_passes, mut warned) = (None, Vec::new());
-
-    let mut pause = Pause::default();
-    let ended = loop {
-        match client::get(client, &path, JSON).await {
-            Ok(object) => {
-                pause.watch(client, &path, &object);
-                let status = current_status(&object);
-                let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
-                if now.phase == OperationPhase::Pending
-                    && !now.message.is_empty()
-                    && let Some(dataset) = dataset_of(&object)
-                    && let Some(problem) = scan_problem(client, namespace, dataset).await
-                    && !now.message.contains(&problem)
-                {
-                    now.message = format!("{}: {problem}", now.message);
-                }
-                reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
-                for warning in warnings(&status) {
-                    if !warned.iter().any(|known| known == warning) {
-                        progress.warn(warning);
-                        warned.push(warning.to_owned());
-                    }
-                }
-                progress.show(&now);
-                // A sync with --follow never ends. Stop waiting once it has finished a pass and is waiting for the
-                // next.
-                if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
-                    break Ok(status);
-                }
-                // If the source changes all the time, no poll may find the sync idle. So also stop when another pass
-                // has succeeded.
-                let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
-                if passes > *first_passes.get_or_insert(passes) && status["follow"]["failures"] == 0 {
-                    let mut status = status;
-                    status["reason"] = Reason::Following.as_str().into();
-                    status["message"] = "a pass is complete, and the next is due".into();
-                    break Ok(status);
-                }
+    let mut first_passes = None;
+    let mut warned = Vec::new();
+    // The progress line shows why the operation waits, so the checks give no reason.
+    let ended = wait::until(within, async |wait| {
+        let object = match client::get(client, &path, JSON).await {
+            Ok(object) => object,
+            Err(failure) if failure.is_transient() => {
+                progress.show_error(&failure.to_string());
+                return Ok(Check::QUIET);
             }
-            Err(failure) if failure.is_transient() => progress.show_error(&failure.to_string()),
-            Err(failure) if failure.is_not_found() => {
-                break Err(anyhow::anyhow!("operation \"{name}\" was deleted before it finished"));
+            Err(failure) if failure.is_not_found() => bail!("operation \"{name}\" was deleted before it finished"),
+            Err(failure) => return Err(failure.into()),
+        };
+        wait.watch(client, &path, &object);
+        let mut status = current_status(&object);
+        let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
+        if now.phase == OperationPhase::Pending
+            && !now.message.is_empty()
+            && let Some(dataset) = dataset_of(&object)
+            && let Some(problem) = scan_problem(client, namespace, dataset).await
+            && !now.message.contains(&problem)
+        {
+            now.message = format!("{}: {problem}", now.message);
+        }
+        reason = if now.message.is_empty() { String::new() } else { format!(" ({})", now.message) };
+        for warning in warnings(&status) {
+            if !warned.iter().any(|known| known == warning) {
+                progress.warn(warning);
+                warned.push(warning.to_owned());
             }
-            Err(failure) => break Err(failure.into()),
         }
-        if Instant::now() >= deadline {
-            break Err(anyhow::anyhow!(still_running_message(
-                namespace,
-                name,
-                &format!("it has not ended within {within:?}{reason}")
-            )));
+        progress.show(&now);
+        // A sync with --follow never ends. Stop waiting once it has finished a pass and is waiting for the next.
+        if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
+            return Ok(Check::Done(status));
         }
-        pause.at_most(POLL_INTERVAL).await;
-    };
+        // If the source changes all the time, no poll may find the sync idle. So also stop when another pass has
+        // succeeded.
+        let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
+        if passes > *first_passes.get_or_insert(passes) && status["follow"]["failures"] == 0 {
+            status["reason"] = Reason::Following.as_str().into();
+            status["message"] = "a pass is complete, and the next is due".into();
+            return Ok(Check::Done(status));
+        }
+        Ok(Check::QUIET)
+    })
+    .await;
     progress.end();
-    ended
+    ended?.map_err(|_| {
+        anyhow!(still_running_message(namespace, name, &format!("it has not ended within {within:?}{reason}")))
+    })
 }
 
 /// An operation's status, or null while it still describes a flow's previous attempt.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
 use fluvial_base::cache::CachePhase;
 use fluvial_kinds::kinds::{
@@ -15,17 +15,15 @@ use fluvial_kinds::selector::LabelSelector;
 use http::Method;
 use jiff::Timestamp;
 use kube::Client;
-use tokio::time::Instant;
 
 use super::dataset::name_and_version;
 use crate::args::{Namespace, duration};
-use crate::client::{self, Failure, JSON};
+use crate::client::{self, JSON};
 use crate::kinds::in_path;
-use crate::wait::{WaitReason, interruptible, scan_problem};
+use crate::scans::scan_problem;
+use crate::wait::{self, Check, interruptible};
 use crate::{objects, output};
 
-/// The poll interval while caches fill.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a cache must stay failed before the wait fails, because its status may be older than the placement.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 
@@ -242,27 +240,19 @@ pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: P
 /// If a cache fails or on timeout; the other caches keep filling.
 pub(crate) async fn filled(client: &Client, namespace: &str, name: &str, within: Duration) -> Result<Filled> {
     let path = objects::path(&Placement::INFO, namespace, Some(in_path("placement", name)?));
-    let deadline = Instant::now() + within;
-    let mut waiting = WaitReason::new();
-    loop {
-        let last = match cache_progress(client, namespace, &path).await {
-            Ok(Ok(done)) => return Ok(done),
-            Ok(Err(Incomplete::Failed(why))) if waiting.update(&why) >= FAILURE_GRACE => {
-                bail!("placement \"{name}\" was created but cannot be completed: {why}")
-            }
-            Ok(Err(Incomplete::Waiting(why) | Incomplete::Failed(why))) => why,
-            Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_transient) => error.to_string(),
-            Err(error) => return Err(error),
-        };
-        if Instant::now() >= deadline {
-            bail!(
-                "placement \"{name}\" is not complete after {within:?}: {last}; it is still in progress: look at \
-                 its status with `fluvial describe placement {name} -n {namespace}`"
-            );
+    let ended = wait::until(within, async |wait| match cache_progress(client, namespace, &path).await? {
+        Ok(done) => Ok(Check::Done(done)),
+        Err(Incomplete::Failed(why)) if wait.lasted(&why) >= FAILURE_GRACE => {
+            bail!("placement \"{name}\" was created but cannot be completed: {why}")
         }
-        waiting.update(&last);
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        Err(Incomplete::Waiting(why) | Incomplete::Failed(why)) => Ok(Check::Waiting(why)),
+    });
+    ended.await?.map_err(|why| {
+        anyhow!(
+            "placement \"{name}\" is not complete after {within:?}{why}; it is still in progress: look at \
+             its status with `fluvial describe placement {name} -n {namespace}`"
+        )
+    })
 }
 
 /// Returns the placement's caches if all are filled, and otherwise the reason why the placement is incomplete.

@@ -27,7 +27,7 @@ use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::location::is_location;
-use crate::wait::{WaitReason, interruptible};
+use crate::wait::{self, Check, WaitReason, interruptible};
 use crate::{objects, output};
 
 /// The maximum number of datasets for which the command explains why the rule cannot be met.
@@ -336,7 +336,12 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
     for name in &rule.spec.datasets.names.clone() {
         super::dataset::scan_now(client, namespace, name).await?;
         let mut listed = None;
-        loop {
+        let left = || deadline.saturating_duration_since(tokio::time::Instant::now());
+        let mut is_first = true;
+        let caught_up = wait::until(left(), async |_| {
+            if !std::mem::take(&mut is_first) {
+                rule = wait(client, &rule, left()).await?;
+            }
             let status = objects::require::<Dataset>(client, namespace, name).await?.status.unwrap_or_default();
             let listed = *listed.get_or_insert(status.version);
             let rules = status.protection.iter().flat_map(|protection| &protection.rules);
@@ -345,17 +350,14 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
             let copies = status.homes.iter().filter(|home| storages.contains(&&home.storage));
             let current =
                 copies.filter_map(|home| status.version_of(&home.root)).filter(|version| version.number >= listed);
-            if current.count() >= rule.spec.copies as usize {
-                break;
-            }
-            let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-            ensure!(
-                !left.is_zero(),
-                "the copies of {name} lack version {listed} after {limit:?}; the rule stays in force"
-            );
-            tokio::time::sleep(POLL_INTERVAL).await;
-            rule = wait(client, &rule, left).await?;
-        }
+            Ok(if current.count() >= rule.spec.copies as usize { Check::Done(()) } else { Check::QUIET })
+        })
+        .await?;
+        let listed = listed.unwrap_or_default();
+        ensure!(
+            caught_up.is_ok(),
+            "the copies of {name} lack version {listed} after {limit:?}; the rule stays in force"
+        );
     }
     Ok(rule)
 }

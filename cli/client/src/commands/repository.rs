@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use fluvial_kinds::dialect::UNTRIMMED_PASSWORD;
 use fluvial_kinds::kinds::backuprepository::{CHECK_REQUESTED, LIST_REQUESTED, PRUNE_REQUESTED};
@@ -16,7 +16,6 @@ use http::Method;
 use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::dataset::target_uri;
 use super::get::{self, ObjectFilter};
@@ -24,12 +23,11 @@ use super::options::{self, Options, OptionsSecret};
 use crate::args::duration;
 use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
-use crate::wait::{Unusable, WaitReason, interruptible};
+use crate::wait::{self, Check, Unusable, WaitReason, interruptible};
 use crate::{objects, output};
 
 /// How long `snapshots` waits for the listing that follows each backup.
 const CATCH_UP: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The key of the password in the Secret.
 const PASSWORD: &str = "password";
 
@@ -269,30 +267,21 @@ async fn listed_since_last_backup(client: &Client, name: &str, within: Duration)
     let ours = backups["items"].as_array().into_iter().flatten().filter(|backup| backup["spec"]["repository"] == name);
     let written = ours.map(|backup| &backup["status"]).filter(|status| status["snapshot"].is_object());
     let last = written.filter_map(|status| status["finishedTime"].as_str()?.parse::<jiff::Timestamp>().ok()).max();
-    let deadline = Instant::now() + within;
-    loop {
-        let status = match read(client, name).await {
-            Err(error)
-                if Instant::now() < deadline && error.downcast_ref().is_some_and(client::Failure::is_transient) =>
-            {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            }
-            repository => repository?.status.unwrap_or_default(),
-        };
+    let mut known = None;
+    let listed = wait::until(within, async |_| {
+        let status = known.insert(read(client, name).await?.status.unwrap_or_default());
         // The id of the last listing is `list/GENERATION/END OF THE LAST BACKUP/REQUEST`.
         let covered = status.list_handled.split('/').nth(2).and_then(|time| time.parse::<jiff::Timestamp>().ok());
-        if covered >= last {
-            return Ok(status);
-        }
-        if Instant::now() >= deadline {
-            eprintln!(
-                "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
-            );
-            return Ok(status);
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        Ok(if covered >= last { Check::Done(()) } else { Check::QUIET })
+    })
+    .await?;
+    if let Err(why) = listed {
+        ensure!(known.is_some(), "repository \"{name}\" cannot be read{why}");
+        eprintln!(
+            "warning: the repository has not been listed since the last backup: the newest snapshot may be missing"
+        );
     }
+    Ok(known.unwrap_or_default())
 }
 
 /// Requests work on a repository by setting an annotation, and waits until `handled` says that it is done.

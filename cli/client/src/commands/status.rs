@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use fluvial_base::health::Room;
 use fluvial_kinds::catalog::attention;
@@ -15,18 +15,17 @@ use fluvial_kinds::meta::ConditionStatus;
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::risks::{self, LastSuccess, MAX_ROWS};
 use crate::args::duration;
 use crate::client::{self, Failure};
-use crate::wait::{WaitReason, scan_problem};
+use crate::scans::scan_problem;
+use crate::wait::{self, Check};
 use crate::{objects, output};
 
 const CONSISTENCY: &str = "linearizable";
 /// How long another hub may take to answer.
 const HUB_TIMEOUT: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The key in the JSON output, the title, and the query of each section.
 const SECTIONS: [(&str, &str, &str); 9] = [
@@ -235,28 +234,18 @@ async fn probe(kubeconfig: &Option<PathBuf>, address: &Value) -> &'static str {
 }
 
 async fn wait_for_hubs(kubeconfig: &Option<PathBuf>, count: usize, timeout: Duration) -> Result<()> {
-    let (deadline, mut waiting) = (Instant::now() + timeout, WaitReason::new());
-    loop {
-        let found = async {
-            let list = hub_list(&client::connect(kubeconfig.clone()).await?).await?;
-            anyhow::Ok(hubs(&list, kubeconfig).await)
-        };
-        let reason = match found.await {
-            Ok(hubs) => {
-                let ready = hubs.iter().filter(|hub| hub["state"] == "Ready" && hub["role"] != "learner").count();
-                let wanted = hubs.len().max(count);
-                if ready == wanted {
-                    return Ok(());
-                }
-                format!("{ready} of {wanted} hubs are ready")
-            }
-            Err(error) if error.downcast_ref().is_some_and(Failure::is_transient) => error.to_string(),
-            Err(error) => return Err(error),
-        };
-        ensure!(Instant::now() < deadline, "after {timeout:?}: {reason}");
-        waiting.update(&reason);
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let ended = wait::until(timeout, async |_| {
+        let list = hub_list(&client::connect(kubeconfig.clone()).await?).await?;
+        let hubs = hubs(&list, kubeconfig).await;
+        let ready = hubs.iter().filter(|hub| hub["state"] == "Ready" && hub["role"] != "learner").count();
+        let wanted = hubs.len().max(count);
+        Ok(if ready == wanted {
+            Check::Done(())
+        } else {
+            Check::Waiting(format!("{ready} of {wanted} hubs are ready"))
+        })
+    });
+    ended.await?.map_err(|why| anyhow!("after {timeout:?}{why}"))
 }
 
 async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
+use fluvial_client::wait::{self, Check};
 use fluvial_operator::crd::PART_OF;
 use fluvial_operator::fluid::plan::CONTROLLER;
 use fluvial_operator::grants::CLUSTER_ROLE;
@@ -16,7 +17,6 @@ use kube::discovery::{Scope, pinned_kind};
 use kube::{Client, Resource as _, ResourceExt as _};
 use serde::Deserialize as _;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::cluster::{self, Change, MANAGER};
 use super::manifest::{Options, POD_SECURITY_LABEL};
@@ -24,7 +24,6 @@ use super::manifest::{Options, POD_SECURITY_LABEL};
 /// The name of the agent's Secret, which is also the value of the name label of its pods.
 const MEMBER: &str = "fluvial-member";
 const DEFINITION: &str = "CustomResourceDefinition";
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout: Duration) -> Result<()> {
     let change = Change { question: "Install Fluvial into", refusal: "nothing was installed into" };
@@ -46,21 +45,14 @@ pub(super) async fn join(kubeconfig: Option<PathBuf>, options: Options, timeout:
     warn_of_pod_security(&client, &options.namespace).await?;
     apply(&client, &manifest).await?;
     eprintln!("everything is applied; waiting until the agent has joined");
-    let (deadline, mut reported) = (Instant::now() + timeout, String::new());
-    let name = loop {
-        if let Some(name) = joined(&secrets).await? {
-            break name;
-        }
-        let state = state(&client, &options.namespace).await?;
-        if Instant::now() > deadline {
-            bail!("the agent did not join within {timeout:?}: {state}; the installed agent keeps retrying");
-        }
-        if state != reported {
-            eprintln!("{state}");
-            reported = state;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    };
+    let name = wait::until(timeout, async |_| {
+        Ok(match joined(&secrets).await? {
+            Some(name) => Check::Done(name),
+            None => Check::Waiting(state(&client, &options.namespace).await?),
+        })
+    })
+    .await?
+    .map_err(|why| anyhow!("the agent did not join within {timeout:?}{why}; the installed agent keeps retrying"))?;
     fluvial_client::output::print(&format!("cluster \"{name}\" has joined"))
 }
 

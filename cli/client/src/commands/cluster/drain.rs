@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use http::Method;
 use kube::Client;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::client::{self, MERGE_PATCH};
 use crate::commands::query;
 use crate::output;
+use crate::wait::{self, Check};
 
 /// How long to wait for the Placements to choose other clusters.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of Placements that one warning names.
 const NAMED: usize = 10;
 
@@ -44,13 +43,16 @@ async fn choices(client: &Client) -> Result<Choices> {
 }
 
 async fn outcome(client: &Client, name: &str, before: Result<Choices>) -> Result<Vec<String>> {
-    let (before, deadline) = (before?, Instant::now() + TIMEOUT);
-    loop {
-        let after = choices(client).await?;
-        if Instant::now() >= deadline || !after.values().flatten().any(|cluster| cluster == name) {
-            return Ok(warnings(name, &before, &after));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+    let before = before?;
+    let mut after = None;
+    let ended = wait::until(TIMEOUT, async |_| {
+        let is_chosen = after.insert(choices(client).await?).values().flatten().any(|cluster| cluster == name);
+        Ok(if is_chosen { Check::QUIET } else { Check::Done(()) })
+    })
+    .await?;
+    match (after, ended) {
+        (None, Err(why)) => bail!("the hub has not answered{why}"),
+        (after, _) => Ok(warnings(name, &before, &after.unwrap_or_default())),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_kinds::kinds::dataset::history::VersionInfo;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::dataset::{QUEUE_READABLE, SOURCE_IS_MIRROR, annotations, scanned};
@@ -19,11 +19,9 @@ use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::options::OptionsSecret;
 use crate::commands::times::explain_time;
 use crate::kinds::in_path;
-use crate::wait::{Pause, Unusable, WaitReason, interruptible};
+use crate::wait::{self, Check, Unusable, interruptible};
 use crate::{objects, output};
 
-/// The poll interval while waiting for a dataset.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long sources may stay unreadable before the command fails. The agent retries meanwhile.
 const UNREADABLE_FOR: Duration = Duration::from_secs(5);
 /// How long [`scan_now`] waits for its scan.
@@ -81,22 +79,27 @@ pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -
 pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Result<()> {
     let url = format!("{}/scan", path(namespace, name)?);
     let scan = async {
-        let mut waiting = WaitReason::new();
-        let mut answer = client::write(client, Method::POST, &url, None).await?;
-        while answer["done"] == false {
-            waiting.update("its sources are being listed");
-            match client::get(client, &url, JSON).await {
-                Err(failure) if failure.is_transient() => tokio::time::sleep(POLL_INTERVAL).await,
-                next => answer = next?,
-            }
-        }
-        Ok::<_, client::Failure>(answer["warning"].as_str().map(output::plain))
+        let mut first = Some(client::write(client, Method::POST, &url, None).await?);
+        // The hub holds each answer back until the scan has ended, or for a few seconds.
+        wait::until(SCAN_TIMEOUT, async |_| {
+            let answer = match first.take() {
+                Some(answer) => answer,
+                None => client::get(client, &url, JSON).await?,
+            };
+            Ok(if answer["done"] == false {
+                Check::Waiting("its sources are being listed".to_owned())
+            } else {
+                Check::Done(answer["warning"].as_str().map(output::plain))
+            })
+        })
+        .await
     };
-    let why = match tokio::time::timeout(SCAN_TIMEOUT, scan).await {
+    let code = |error: &anyhow::Error| error.downcast_ref().and_then(client::Failure::code);
+    let why = match scan.await {
         Ok(Ok(warning)) => warning,
-        Ok(Err(failure)) if failure.code() == Some(403) => Some("you may not request a scan".to_owned()),
+        Err(error) if code(&error) == Some(403) => Some("you may not request a scan".to_owned()),
         // Either there is no such dataset, or the hub is of an earlier release and lacks the route.
-        Ok(Err(failure)) if failure.is_not_found() => {
+        Err(error) if code(&error) == Some(404) => {
             let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
             let rescan = async {
                 let request = request_scan(client, namespace, name).await?.request;
@@ -104,8 +107,8 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
             };
             Box::pin(rescan).await.err().map(|error| format!("{error:#}"))
         }
-        Ok(Err(failure)) => Some(failure.to_string()),
-        Err(_) => Some(format!("the scan has not ended within {SCAN_TIMEOUT:?}")),
+        Err(error) => Some(error.to_string()),
+        Ok(Err(_)) => Some(format!("the scan has not ended within {SCAN_TIMEOUT:?}")),
     };
     if let Some(why) = why {
         eprintln!("warning: this is dataset {name} as of its last scan, and its sources may have changed since: {why}");
@@ -116,16 +119,18 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
 /// Why the dataset's notification queue cannot be read. `None` if it has no queue, the queue is readable, or the agent
 /// has not reported on it within a few seconds.
 async fn queue_problem(client: &Client, namespace: &str, name: &str) -> Option<String> {
-    const POLLS: usize = 20;
-    for _ in 0..POLLS {
-        let dataset = objects::get::<Dataset>(client, namespace, name).await.ok()??;
-        dataset.spec.mounts.iter().find(|mount| mount.options.contains_key(fluvial_base::backends::QUEUE_OPTION))?;
-        if let Some(condition) = dataset.status?.conditions.into_iter().find(|it| it.kind == QUEUE_READABLE) {
-            return (condition.status == ConditionStatus::False).then_some(condition.message);
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
-    None
+    const PATIENCE: Duration = Duration::from_secs(5);
+    let reported = wait::until(PATIENCE, async |_| {
+        let dataset = objects::require::<Dataset>(client, namespace, name).await?;
+        let has_queue =
+            dataset.spec.mounts.iter().any(|mount| mount.options.contains_key(fluvial_base::backends::QUEUE_OPTION));
+        let Some(status) = dataset.status.filter(|_| has_queue) else { return Ok(Check::Done(None)) };
+        Ok(match status.conditions.into_iter().find(|condition| condition.kind == QUEUE_READABLE) {
+            Some(condition) => Check::Done((condition.status == ConditionStatus::False).then_some(condition.message)),
+            None => Check::QUIET,
+        })
+    });
+    reported.await.ok()?.ok()?
 }
 
 /// Waits until a dataset has been scanned. If `request` is not empty, waits for the scan that answers that request.
@@ -141,50 +146,42 @@ pub(crate) async fn scanned(
     request: &str,
 ) -> Result<DatasetStatus> {
     let path = path(namespace, name)?;
-    let deadline = Instant::now() + within;
-    let (mut unreadable_since, mut waiting) = (None::<Instant>, WaitReason::new());
+    let mut unreadable_since = None::<Instant>;
     let mut last = "its sources are being listed".to_owned();
-    let mut pause = Pause::default();
-    loop {
-        match client::get(client, &path, JSON).await {
-            Ok(object) => {
-                pause.watch(client, &path, &object);
-                let dataset = objects::decode::<Dataset>(&object)?;
-                let status = dataset.status.unwrap_or_default();
-                let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
-                let reason = condition.map_or("", |condition| condition.reason.as_str());
-                let current = status.observed_generation == dataset.metadata.generation;
-                // If a later request has replaced ours, the scan for that request answers ours too.
-                let is_handled = status.scan.rescan_handled == request
-                    || dataset.metadata.annotations.get(annotations::REQUESTED) == Some(&status.scan.rescan_handled);
-                if current && status.root.is_some() && (request.is_empty() || is_handled) {
-                    return Ok(status);
-                }
-                if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
-                    last.clone_from(&condition.message);
-                }
-                let never = [scanned::UNSUPPORTED, scanned::NO_MOUNTS].contains(&reason);
-                if reason != scanned::SOURCE_UNREADABLE {
-                    unreadable_since = None;
-                } else if unreadable_since.is_none() {
-                    unreadable_since = Some(Instant::now());
-                }
-                if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
-                    return Err(Unusable(last)).with_context(|| format!("dataset \"{name}\""));
-                }
-            }
-            Err(failure) if failure.is_transient() => last = failure.to_string(),
-            Err(failure) => return Err(failure.into()),
+    let ended = wait::until(within, async |wait| {
+        let object = client::get(client, &path, JSON).await?;
+        wait.watch(client, &path, &object);
+        let dataset = objects::decode::<Dataset>(&object)?;
+        let status = dataset.status.unwrap_or_default();
+        let condition = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION);
+        let reason = condition.map_or("", |condition| condition.reason.as_str());
+        let current = status.observed_generation == dataset.metadata.generation;
+        // If a later request has replaced ours, the scan for that request answers ours too.
+        let is_handled = status.scan.rescan_handled == request
+            || dataset.metadata.annotations.get(annotations::REQUESTED) == Some(&status.scan.rescan_handled);
+        if current && status.root.is_some() && (request.is_empty() || is_handled) {
+            return Ok(Check::Done(status));
         }
-        if Instant::now() >= deadline {
-            bail!(
-                "dataset \"{name}\" was not scanned within {within:?}: {last}; the scan continues: look at its \
-                 status with `fluvial describe dataset {name} -n {namespace}`"
-            );
+        if let Some(condition) = condition.filter(|condition| condition.status == ConditionStatus::False) {
+            last.clone_from(&condition.message);
         }
-        waiting.update(&last);
-        pause.at_most(POLL_INTERVAL).await;
-    }
+        let never = [scanned::UNSUPPORTED, scanned::NO_MOUNTS].contains(&reason);
+        if reason != scanned::SOURCE_UNREADABLE {
+            unreadable_since = None;
+        } else if unreadable_since.is_none() {
+            unreadable_since = Some(Instant::now());
+        }
+        if never || unreadable_since.is_some_and(|since| since.elapsed() > UNREADABLE_FOR) {
+            return Err(Unusable(last.clone())).with_context(|| format!("dataset \"{name}\""));
+        }
+        Ok(Check::Waiting(last.clone()))
+    });
+    ended.await?.map_err(|why| {
+        anyhow!(
+            "dataset \"{name}\" was not scanned within {within:?}{why}; the scan continues: look at its \
+             status with `fluvial describe dataset {name} -n {namespace}`"
+        )
+    })
 }
 
 /// A one-line summary of a dataset's size.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use fluvial_kinds::kinds::dataset::history::{ErasedVersion, Erasure, VersionInfo};
 use fluvial_kinds::kinds::{Dataset, Home};
@@ -18,11 +18,10 @@ use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::objects;
 use crate::output::{self, Form};
-use crate::wait::WaitReason;
+use crate::wait::{self, Check};
 
 /// Versions that are looked into at once.
 const PARALLEL_LOOKUPS: usize = 8;
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub struct EraseArgs {
@@ -118,16 +117,15 @@ impl FileHistory<'_> {
         Box::pin(scan_now(client, namespace, name)).await?;
         let query = [("path", file)].into_iter().chain(arguments.dry_run.then_some(("dryRun", "All")));
         let url = client::with_query(&format!("{}/versions", path(namespace, name)?), query);
-        let (deadline, mut waiting) = (Instant::now() + arguments.timeout, WaitReason::new());
-        let answer = loop {
-            match client::write(client, Method::DELETE, &url, None).await {
-                Err(failure) if failure.code() == Some(503) && Instant::now() < deadline => {
-                    waiting.update(&failure.to_string());
-                }
-                answer => break answer?,
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        };
+        let deadline = Instant::now() + arguments.timeout;
+        let accepted =
+            wait::until(arguments.timeout, async |_| match client::write(client, Method::DELETE, &url, None).await {
+                Ok(answer) => Ok(Check::Done(answer)),
+                Err(failure) if failure.code() == Some(503) => Ok(Check::Waiting(failure.to_string())),
+                // An erasure that was accepted but not answered would find no version when repeated, so it is not repeated.
+                Err(failure) => bail!("{failure}"),
+            });
+        let answer = accepted.await?.map_err(|why| anyhow!("{file:?} was not erased{why}"))?;
         let erasure: Erasure = serde_json::from_value(answer.clone()).context("reading the hub's response")?;
         if !arguments.dry_run {
             self.wait_for_copies(deadline).await?;
@@ -154,18 +152,16 @@ impl FileHistory<'_> {
     }
 
     async fn wait_for_copies(&self, deadline: Instant) -> Result<()> {
-        let mut waiting = WaitReason::new();
-        loop {
+        let deleted = wait::until(deadline.saturating_duration_since(Instant::now()), async |_| {
             let dataset = objects::require::<Dataset>(self.client, self.namespace, self.name).await?;
-            let homes = dataset.status.unwrap_or_default().homes;
-            let Some(home) = homes.iter().find(|home| is_pending(home)) else { return Ok(()) };
-            let why = format!("the copy in {} has yet to delete it", home.storage);
-            if Instant::now() >= deadline {
-                bail!("{:?} has left the history, but {why}; it does so when it can be reached", self.file);
-            }
-            waiting.update(&why);
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            Ok(match dataset.status.unwrap_or_default().homes.iter().find(|home| is_pending(home)) {
+                Some(home) => Check::Waiting(format!("the copy in {} has yet to delete it", home.storage)),
+                None => Check::Done(()),
+            })
+        });
+        deleted
+            .await?
+            .map_err(|why| anyhow!("{:?} has left the history{why}; it does so when it can be reached", self.file))
     }
 }
 

@@ -18,9 +18,8 @@ use crate::client::{self, JSON};
 use crate::commands::times::explain_time;
 use crate::objects;
 use crate::output::{self, Form};
-use crate::wait::WaitReason;
+use crate::wait::{self, Check};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long `tag` waits until agents have recorded the new tag in the claims of the copies that keep the version.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
@@ -163,16 +162,25 @@ impl History<'_> {
             query.push(("force", "true"));
         }
         let mut info = self.change(Method::PUT, "tags", &query).await?;
-        let (deadline, mut waiting) = (Instant::now() + timeout, WaitReason::new());
-        while info.pending && Instant::now() < deadline {
-            waiting.update(info.warning.as_deref().unwrap_or_default());
-            tokio::time::sleep(POLL_INTERVAL).await;
-            info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+        let deadline = Instant::now() + timeout;
+        // After a timeout, `info` says what is missing.
+        if info.pending {
+            _ = wait::until(timeout, async |_| {
+                info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+                Ok(if info.pending {
+                    Check::Waiting(info.warning.clone().unwrap_or_default())
+                } else {
+                    Check::Done(())
+                })
+            })
+            .await?;
         }
-        let deadline = deadline.min(Instant::now() + CLAIM_TIMEOUT);
-        while !info.unclaimed_in.is_empty() && Instant::now() < deadline {
-            tokio::time::sleep(POLL_INTERVAL / 5).await;
-            info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+        if !info.unclaimed_in.is_empty() {
+            _ = wait::until(CLAIM_TIMEOUT.min(deadline.saturating_duration_since(Instant::now())), async |_| {
+                info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;
+                Ok(if info.unclaimed_in.is_empty() { Check::Done(()) } else { Check::QUIET })
+            })
+            .await?;
         }
         if !info.unclaimed_in.is_empty() {
             eprintln!(

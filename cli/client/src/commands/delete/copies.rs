@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::old_messages;
 use fluvial_base::reason::Reason;
@@ -20,14 +20,12 @@ use http::Method;
 use kube::Client;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::Instant;
 
 use crate::commands::progress::Progress;
 use crate::commands::query::QUERY;
 use crate::commands::{migrate, operation};
+use crate::wait::{self, Check};
 use crate::{client, objects, output};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What to do with the copies.
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -247,9 +245,21 @@ impl Removal<'_> {
     /// Waits until a dataset's copies have passed the checks or, in the last stage, are gone. If the hub first wants a
     /// remaining copy verified, runs that verification and repeats the request.
     async fn wait(&mut self, (namespace, name): (&str, &str), stage: Stage) -> Result<()> {
-        let (mut deadline, mut verified) = (Instant::now() + self.timeout, BTreeSet::new());
-        let mut pause = POLL_INTERVAL / 8;
-        loop {
+        let mut verified = BTreeSet::new();
+        // Each verification starts a new wait, with the whole timeout.
+        while self.wait_once((namespace, name), stage, &mut verified).await? == Waited::Verified {}
+        Ok(())
+    }
+
+    async fn wait_once(
+        &mut self,
+        (namespace, name): (&str, &str),
+        stage: Stage,
+        verified: &mut BTreeSet<String>,
+    ) -> Result<Waited> {
+        let timeout = self.timeout;
+        let mut uri = format!("a copy of dataset {name}");
+        let waited = wait::until(timeout, async |_| {
             let left = list(self.client, self.sql).await.context("the removal of its copies may continue")?;
             let is_left = |copy: &&Row| {
                 (&*copy.namespace, &*copy.dataset) == (namespace, name) && self.removing.contains(&copy.uri)
@@ -263,10 +273,10 @@ impl Removal<'_> {
                     Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
                         bail!("a copy of dataset {name} is kept: {}", output::plain(&copy.message))
                     }
-                    _ => Ok(()),
+                    _ => Ok(Check::Done(Waited::Ended)),
                 };
             };
-            let uri = output::plain(&row.uri);
+            uri = output::plain(&row.uri);
             match status.removal.as_deref() {
                 Some(removal @ dataset::Removal { refusal: Some(why), .. }) => {
                     let kept = format!("{uri} of dataset {name} is kept: {}", output::plain(why));
@@ -281,28 +291,35 @@ impl Removal<'_> {
                         eprintln!("{error:#}");
                     }
                     self.request((namespace, name), stage).await.context(kept)?;
-                    deadline = Instant::now() + self.timeout;
+                    Ok(Check::Done(Waited::Verified))
                 }
                 removal if stage == Stage::Check && removal.is_none_or(|it| it.approved_time.is_some()) => {
                     if let Some(loss) = removal.and_then(|it| it.loss.as_deref()) {
                         eprintln!("warning: {uri} is the last copy of {} of dataset {name}", output::plain(loss));
                     }
-                    return Ok(());
+                    Ok(Check::Done(Waited::Ended))
                 }
-                _ => {}
+                _ => Ok(Check::QUIET),
             }
-            if Instant::now() >= deadline {
-                let state = if stage == Stage::Check { "is still being checked" } else { "continues" };
-                bail!(
-                    "{uri} is still there after {:?}, and its removal {state} (see `fluvial describe dataset {name} -n \
-                     {namespace}`): run this command again to finish",
-                    self.timeout
-                );
-            }
-            tokio::time::sleep(pause).await;
-            pause = POLL_INTERVAL.min(pause * 2);
-        }
+        })
+        .await?;
+        let state = if stage == Stage::Check { "is still being checked" } else { "continues" };
+        waited.map_err(|why| {
+            anyhow!(
+                "{uri} is still there after {timeout:?}{why}, and its removal {state} (see `fluvial describe dataset {name} -n \
+                 {namespace}`): run this command again to finish"
+            )
+        })
     }
+}
+
+/// How a wait for a removal has ended.
+#[derive(PartialEq, Eq)]
+enum Waited {
+    /// The stage is over.
+    Ended,
+    /// A remaining copy was verified, and the removal was requested again.
+    Verified,
 }
 
 /// Verifies the dataset's copy in `storage`, which is to stay, so that the hub can rely on that copy in place of the

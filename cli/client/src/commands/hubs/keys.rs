@@ -8,12 +8,12 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use fluvial_kinds::keys::SharedKey;
 use kube::Client;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
-use super::api::{HUBS, POLL_INTERVAL};
+use super::api::HUBS;
 use crate::args::duration;
 use crate::client::{self, JSON};
 use crate::output;
+use crate::wait::{self, Check};
 
 /// Parses the name of a shared key.
 fn named() -> impl TypedValueParser<Value = SharedKey> {
@@ -111,27 +111,24 @@ fn is_over(state: &Value) -> bool {
 
 /// Waits until a rotation reaches the stage `until`, and returns its last state.
 async fn wait(client: &Client, key: SharedKey, until: Until, within: Duration) -> Result<Value> {
-    let deadline = Instant::now() + within;
     let mut last = Value::Null;
-    loop {
+    let reached = wait::until(within, async |_| {
         // Ignore errors: a hub may not answer while its certificate is being replaced.
-        if let Ok(keys) = state(client).await {
-            last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
-            let used = last.get("settlesAt").is_some_and(|at| !at.is_null());
-            if is_over(&last) || (until == Until::Used && used) {
-                return Ok(last);
-            }
-        }
-        if Instant::now() >= deadline {
-            let reasons = last.get("waitingFor").and_then(Value::as_array).into_iter().flatten();
-            let reasons: Vec<_> = reasons.map(output::cell).collect();
-            bail!(
-                "after {within:?}, rotation of the {} key is still waiting: {}; it will continue by itself (see \
-                 `fluvial hub keys`)",
-                key.as_str(),
-                if reasons.is_empty() { "no hub is responding".to_owned() } else { reasons.join("; ") }
-            );
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let Ok(keys) = state(client).await else { return Ok(Check::QUIET) };
+        last = keys.get(key.as_str()).cloned().context("the key is missing from the hub's response")?;
+        let used = last.get("settlesAt").is_some_and(|at| !at.is_null());
+        Ok(if is_over(&last) || (until == Until::Used && used) { Check::Done(()) } else { Check::QUIET })
+    })
+    .await?;
+    if reached.is_err() {
+        let reasons = last.get("waitingFor").and_then(Value::as_array).into_iter().flatten();
+        let reasons: Vec<_> = reasons.map(output::cell).collect();
+        bail!(
+            "after {within:?}, rotation of the {} key is still waiting: {}; it will continue by itself (see \
+             `fluvial hub keys`)",
+            key.as_str(),
+            if reasons.is_empty() { "no hub is responding".to_owned() } else { reasons.join("; ") }
+        );
     }
+    Ok(last)
 }

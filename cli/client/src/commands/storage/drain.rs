@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use fluvial_kinds::kinds::Storage;
 use fluvial_kinds::kinds::copyrule::RETRY_REQUESTED;
@@ -14,16 +14,14 @@ use http::Method;
 use kube::Client;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::Instant;
 
 use crate::args::duration;
 use crate::client::{self, MERGE_PATCH};
 use crate::commands::operation::DAY;
 use crate::commands::query::{self, Form};
-use crate::wait::{WaitReason, interruptible};
+use crate::wait::{self, Check, interruptible};
 use crate::{objects, output};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum number of datasets that a message names.
 const NAMED: usize = 5;
 
@@ -68,21 +66,21 @@ pub(super) async fn run(client: &Client, Drain { name, undo, no_wait, timeout, .
 }
 
 async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
-    let (deadline, mut reason) = (Instant::now() + limit, WaitReason::new());
     // Copies that are still moving sort first.
     let sql = format!(
         "select h.namespace, h.dataset, d.drain_problem as problem from homes h \
          join datasets d on d.namespace = h.namespace and d.name = h.dataset where h.storage = '{name}' \
          order by d.drain_stalled, h.namespace, h.dataset limit {NAMED}"
     );
-    loop {
+    let not_yet = format!("Storage {name} cannot go yet, and is still being drained");
+    let drained = wait::until(limit, async |_| {
         let storage = objects::require::<Storage>(client, "", name).await?;
         let status = storage.status.unwrap_or_default();
         let left: Vec<Left> = serde_json::from_slice(&query::ask(client, &sql, Form::Json, "linearizable").await?)?;
         if !storage.spec.draining {
             bail!("the drain of Storage {name} was undone meanwhile");
         } else if status.homes == 0 && left.is_empty() && status.observed_generation == storage.metadata.generation {
-            return Ok(());
+            return Ok(Check::Done(()));
         }
         let describe =
             |it: &Left| format!("; {}/{}: {}", it.namespace, it.dataset, it.problem.as_deref().unwrap_or("moving"));
@@ -95,10 +93,10 @@ async fn wait(client: &Client, name: &str, limit: Duration) -> Result<()> {
             output::count(status.homes, "copy", "copies"),
             output::bytes(status.used_bytes)
         );
-        reason.update(&progress);
-        if is_stalled || Instant::now() >= deadline {
-            bail!("Storage {name} cannot go yet, and is still being drained: {}", output::plain(&progress));
+        if is_stalled {
+            bail!("{not_yet}: {}", output::plain(&progress));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        Ok(Check::Waiting(progress))
+    });
+    drained.await?.map_err(|why| anyhow!("{not_yet}{why}"))
 }

@@ -1,0 +1,19 @@
+//! Explains a wait that is caused by a dataset's scan.
+
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::kinds::dataset::scanned;
+use fluvial_kinds::meta::ConditionStatus;
+use kube::Client;
+
+use crate::objects;
+
+/// Why a dataset's sources have not been listed, if known. Mounts and operations wait for that listing.
+pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
+    let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
+    let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
+    // A missing engine is often why the sources cannot be read.
+    let fallback =
+        status.conditions.iter().find(|condition| condition.reason == fluvial_kinds::kinds::dataset::FALLBACK);
+    let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();
+    (scanned.status == ConditionStatus::False).then(|| format!("{}{fallback}", scanned.message))
+}
