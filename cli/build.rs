@@ -1,4 +1,5 @@
-//! Records the packages linked into the binary, for the SBOM of its container image, and sets linker flags.
+//! Records the Git commit for `--version` and the linked packages for the SBOM of the container image, and sets linker
+//! flags.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -6,7 +7,25 @@ use std::error::Error;
 use std::path::Path;
 use std::process::Command;
 
+/// The output of a Git command in this checkout, or `None` if it fails.
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}
+
+/// The commit that is checked out. `None` if the sources have no history, even if they lie in another repository.
+fn commit() -> Option<String> {
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    // Git appends to this log whenever HEAD moves.
+    let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    if Path::new(&log).exists() {
+        println!("cargo:rerun-if-changed={log}");
+    }
+    git(&["rev-parse", "HEAD"]).map(|hash| hash.chars().take(8).collect())
+}
+
 fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rustc-env=FLUVIAL_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     println!("cargo:rerun-if-changed=../Cargo.lock");
     println!("cargo:rerun-if-changed=Cargo.toml");
     if env::var("PROFILE")? == "debug" && env::var("CARGO_CFG_TARGET_ENV")? == "gnu" {

@@ -24,6 +24,7 @@ import tomllib
 import zipfile
 from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
 SDK = ROOT / "sdk/python"
@@ -31,6 +32,21 @@ BILL = "fluvial.spdx.json"
 # By their directories in deploy/.
 CHARTS = {"chart": "fluvial", "hub-chart": "fluvial-hub", "multicluster": "fluvial-multicluster"}
 LICENCE_FILES = re.compile(r"^(licen[cs]e|copying|notice|copyright|unlicense)", re.IGNORECASE)
+
+
+class Release(NamedTuple):
+    """What every file of a release shows."""
+
+    version: str
+    commit: str
+
+
+def release_of(program: Path) -> Release:
+    """The release that `fluvial --version` prints."""
+    printed = subprocess.run([program, "--version"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+    if not (match := re.fullmatch(r"fluvial (\S+) \(commit (\w+)\)", printed)):
+        sys.exit(f"{program} is not a build of this checkout: its --version prints {printed!r}")
+    return Release(match[1], match[2])
 
 
 def build() -> Path:
@@ -106,11 +122,23 @@ def write_tarball(path: Path, files: Iterable[tuple[str, bytes, int]], level: in
             archive.addfile(header, io.BytesIO(content))
 
 
-def chart_files(directory: str, name: str) -> list[tuple[str, bytes, int]]:
-    """A chart's files, with symbolic links followed."""
+def chart_files(directory: str, name: str, release: Release) -> list[tuple[str, bytes, int]]:
+    """A chart's files, with symbolic links followed, and with the commit as an annotation of the chart."""
     chart = ROOT / "deploy" / directory
-    files = sorted(Path(folder, file) for folder, _, files in os.walk(chart, followlinks=True) for file in files)
-    return [(f"{name}/{file.relative_to(chart).as_posix()}", file.read_bytes(), 0o644) for file in files]
+    paths = sorted(Path(folder, file) for folder, _, files in os.walk(chart, followlinks=True) for file in files)
+    files = {path.relative_to(chart).as_posix(): path.read_bytes() for path in paths}
+    if f"\nversion: {release.version}\nappVersion: {release.version}\n".encode() not in files["Chart.yaml"]:
+        sys.exit(f"the program is version {release.version}: update deploy/{directory}/Chart.yaml")
+    files["Chart.yaml"] += f'annotations:\n  org.opencontainers.image.revision: "{release.commit}"\n'.encode()
+    return [(f"{name}/{path}", content, 0o644) for path, content in files.items()]
+
+
+def sdk_files(release: Release) -> list[tuple[str, bytes, int]]:
+    """The SDK's files, with the commit in `fluvial.__commit__`."""
+    paths = sorted(path for path in (SDK / "src").rglob("*") if path.suffix in (".py", ".typed"))
+    files = {path.relative_to(SDK / "src").as_posix(): path.read_bytes() for path in paths}
+    files["fluvial/_version.py"] = files["fluvial/_version.py"].replace(b'"unknown"', f'"{release.commit}"'.encode())
+    return [(path, content, 0o644) for path, content in files.items()]
 
 
 def sdk_metadata(version: str) -> tuple[str, str]:
@@ -137,15 +165,15 @@ def sdk_metadata(version: str) -> tuple[str, str]:
 
 
 def wheel(
-    path: Path, version: str, tag: str, program: bytes, documents: Iterable[tuple[str, bytes]], level: int
+    path: Path, release: Release, tag: str, program: bytes, documents: Iterable[tuple[str, bytes]], level: int
 ) -> None:
     """A wheel of the SDK that also puts the program on its environment's PATH (PyPA's binary distribution format)."""
+    version = release.version
     info = f"fluvial-{version}.dist-info"
     metadata, entry_points = sdk_metadata(version)
     about = f"Wheel-Version: 1.0\nGenerator: fluvial\nRoot-Is-Purelib: false\nTag: {tag}\n"
-    sources = sorted(file for file in (SDK / "src").rglob("*") if file.suffix in (".py", ".typed"))
     files = [
-        *((file.relative_to(SDK / "src").as_posix(), file.read_bytes(), 0o644) for file in sources),
+        *sdk_files(release),
         (f"fluvial-{version}.data/scripts/fluvial", program, 0o755),
         *((f"{info}/licenses/{name}", content, 0o644) for name, content in documents),
         (f"{info}/METADATA", metadata.encode() + (ROOT / "README.md").read_bytes(), 0o644),
@@ -178,7 +206,8 @@ def main() -> None:
     out: Path = given.out
     out.mkdir(parents=True, exist_ok=True)
 
-    version = subprocess.run([file, "--version"], check=True, stdout=subprocess.PIPE, text=True).stdout.split()[1]
+    release = release_of(file)
+    version = release.version
     machine = platform.machine()
     program = file.read_bytes()
     name = f"fluvial-{version}-linux-{machine}"
@@ -202,9 +231,9 @@ def main() -> None:
     texts += [(f"systemd/{unit.name}", unit.read_bytes()) for unit in sorted((ROOT / "deploy/systemd").iterdir())]
     packed = [(f"{name}/fluvial", program, 0o755), *((f"{name}/{text}", content, 0o644) for text, content in texts)]
     write_tarball(tarball, packed, given.compression)
-    wheel(wheel_file, version, tag, program, documents, given.compression)
+    wheel(wheel_file, release, tag, program, documents, given.compression)
     for path, (directory, chart) in charts.items():
-        write_tarball(path, chart_files(directory, chart), given.compression)
+        write_tarball(path, chart_files(directory, chart, release), given.compression)
 
     sums = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in made]
     (out / "SHA256SUMS").write_text("".join(sums), encoding="utf-8")

@@ -26,9 +26,11 @@ use tracing_subscriber::EnvFilter;
 
 use crate::commands::{demo, hub, schedule, up};
 
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("FLUVIAL_COMMIT"), ")");
+
 /// Copy, protect, cache and query datasets across clusters and clouds.
 #[derive(Debug, Parser)]
-#[command(name = "fluvial", version, about)]
+#[command(name = "fluvial", version = VERSION, about)]
 struct Arguments {
     /// The hub's address and your credentials. Default: ~/.config/fluvial/kubeconfig.
     #[arg(long, global = true, value_name = "FILE", display_order = 900, env = "FLUVIAL_KUBECONFIG")]

@@ -2,6 +2,6 @@ apiVersion: v2
 name: fluvial
 description: Makes a Kubernetes cluster a member of a Fluvial hub.
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.30.0-0"

@@ -10,7 +10,7 @@ hubPin: ""
 # The name to ask for. Default: the label fluvial.io/cluster-name of the namespace kube-system, else the hub's choice.
 clusterName: ""
 # The image with the program `fluvial` as its entrypoint: a reference, or {repository, tag} in place of all of it.
-image: fluvial:0.1.0
+image: fluvial:0.6.0
 # The architectures that the image is built for. An image from `fluvial member image` has one.
 architectures: [amd64, arm64]
 # Secrets in the agent's namespace for pulling the images of the agent and the engines, such as [{ name: registry }].

@@ -1,5 +1,5 @@
 # The image with the program `fluvial` as its entrypoint: a reference, or {repository, tag} in place of all of it.
-image: fluvial:0.1.0
+image: fluvial:0.6.0
 # Such as [{name: registry}].
 imagePullSecrets: []
 # 1, 3 or 5. Before you lower it, run `fluvial hub remove` for the hubs of the last pods.

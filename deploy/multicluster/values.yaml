@@ -1,5 +1,5 @@
 # The image with the program `fluvial` as its entrypoint: a reference, or {repository, tag} in place of all of it.
-image: fluvial:0.1.0
+image: fluvial:0.6.0
 imagePullSecrets: []
 # The Secret whose key `kubeconfig` has the hub's address and a user with the roles in hub-roles.yaml.
 hubSecret: fluvial-hub

@@ -36,6 +36,26 @@ fn unpack_image(image: &Path, root: &Path) {
     stdout_of(Command::new("tar").arg("-xf").arg(layer).arg("-C").arg(root));
 }
 
+/// Asserts that the program, the installed wheel and the charts show the same version and commit.
+fn assert_one_version(environment: &Path, files: &Path) {
+    let version = env!("CARGO_PKG_VERSION");
+    let sdk = "import fluvial; print(fluvial.__version__, fluvial.__commit__, end='')";
+    let shown = stdout_of(Command::new(environment.join("bin/python")).args(["-c", sdk]));
+    let commit = shown.strip_prefix(&format!("{version} ")).unwrap_or_else(|| panic!("the wheel shows {shown}"));
+    if repo_root().join(".git").exists() {
+        stdout_of(Command::new("git").args(["cat-file", "commit", commit]).current_dir(repo_root()));
+    }
+    let program = stdout_of(Command::new(environment.join("bin/fluvial")).arg("--version"));
+    assert_eq!(program.trim(), format!("fluvial {version} (commit {commit})"));
+    for name in ["fluvial", "fluvial-hub", "fluvial-multicluster"] {
+        let chart = files.join(format!("{name}-chart-{version}.tgz"));
+        let show = |part: &str| stdout_of(Command::new(bed_bin("helm")).args(["show", part]).arg(&chart));
+        let described = show("chart");
+        assert!(described.contains(&format!("appVersion: {version}\n")) && described.contains(commit), "{described}");
+        assert!(show("values").contains(&format!("image: fluvial:{version}\n")), "{name} has another image");
+    }
+}
+
 #[test]
 fn released_binary_runs_the_demo_without_rust() {
     let folder = tempfile::tempdir().unwrap();
@@ -76,6 +96,7 @@ fn released_binary_runs_the_demo_without_rust() {
     let mut python = Command::new(environment.join("bin/python"));
     python.arg(repo_root().join("sdk/python/tests/installed.py"));
     stdout_of(python.env_clear().env("HOME", folder.path()).env("TMPDIR", folder.path()));
+    assert_one_version(&environment, &files);
     let mut demo = Command::new(environment.join("bin/fluvial"));
     // Like a minimal container, it has no CA certificates.
     demo.env_clear().env("SSL_CERT_FILE", "/dev/null");

@@ -31,7 +31,7 @@ from ._sync.objects import Objects
 from ._sync.resource import Resource
 from ._sync.rules import CopyRule
 from ._sync.run import Run
-from ._version import __version__
+from ._version import __commit__, __version__
 from ._versions import Job, Lineage, Version
 from .errors import (
     AlreadyExists,
@@ -115,5 +115,6 @@ __all__ = [
     "Unavailable",
     "Version",
     "VersionGone",
+    "__commit__",
     "__version__",
 ]
