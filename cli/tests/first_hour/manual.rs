@@ -107,8 +107,13 @@ fn run_with_buckets(script: String) {
 }
 
 #[test]
-fn the_readme_syncs_two_buckets() {
-    run_with_buckets(commands("README.md"));
+fn the_readme_moves_a_dataset_caches_it_in_a_new_cluster_and_asks_the_catalog() {
+    let [moving, registering, asking]: [String; 3] = blocks("README.md").try_into().unwrap();
+    let checks = r#"
+        grep '"kind":"mirror","uri":"s3://archive/photos","state":"Ready"' answers
+        grep '"dataset":"photos","cluster":"gpus","cached_fraction":1' answers
+    "#;
+    run_with_buckets(format!("{moving}{registering}{{\n{asking}}} > answers\n{checks}"));
 }
 
 #[test]
