@@ -70,7 +70,7 @@ pub enum Item {
     File(File),
     /// A directory.
     Directory {
-        /// Its topmost block.
+        /// The root of the tree of blocks that holds the directory's entries.
         block: BlockRef,
         /// Permission bits.
         mode: u32,
