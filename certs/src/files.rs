@@ -106,6 +106,7 @@ mod tests {
         fs::metadata(path).unwrap().permissions().mode() & 0o777
     }
 
+    // Promise: security/private-cache
     #[test]
     fn a_new_directory_is_private_and_an_existing_one_is_unchanged() {
         let directory = tempfile::tempdir().unwrap();

@@ -180,6 +180,7 @@ fn matching_pin_connects_and_yields_the_ca() {
     assert_eq!(pin.find_in(&outcome.seen_by_client).as_ref(), Some(site.authority.certificate()));
 }
 
+// Promise: security/join-token
 #[test]
 fn client_with_a_wrong_pin_sends_nothing() {
     let (site, other) = (Site::new(), Site::new());
@@ -306,6 +307,7 @@ fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
     assert!(matches!(old.authority.cross_sign(&foreign, old.now), Err(crate::authority::Error::OtherTrustDomain)));
 }
 
+// Promise: security/peer-identity
 #[test]
 fn agent_accepts_only_the_expected_peer_identity() {
     let (site, other) = (Site::new(), Site::new());

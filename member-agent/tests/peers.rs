@@ -148,6 +148,8 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Resu
     Ok(found)
 }
 
+// Promise: clusters/node-revocation
+// Promise: security/peer-identity
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     let now = Timestamp::now();
@@ -183,6 +185,7 @@ async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     server.shutdown(Duration::ZERO).await;
 }
 
+// Promise: clusters/peer-verification
 #[tokio::test(flavor = "multi_thread")]
 async fn files_without_digest_are_shared_only_if_versions_match() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
@@ -214,6 +217,7 @@ fn flip(file: &Path, offset: u64) {
     file.write_all_at(&[byte[0] ^ 0x40], offset).unwrap();
 }
 
+// Promise: mounts/checked-reads
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupted_cache_file_is_not_served_to_peers() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
@@ -252,6 +256,7 @@ impl ShareService for CorruptPeer {
     }
 }
 
+// Promise: clusters/peer-verification
 #[tokio::test(flavor = "multi_thread")]
 async fn node_returning_corrupt_data_is_excluded() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
@@ -282,6 +287,7 @@ async fn node_returning_corrupt_data_is_excluded() {
     server.shutdown(Duration::ZERO).await;
 }
 
+// Promise: kubernetes/sidecar
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sidecar_reads_only_the_dataset_of_its_certificate() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

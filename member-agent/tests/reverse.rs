@@ -184,6 +184,7 @@ async fn reverse_connections_from_impostors_are_rejected() {
     assert_eq!(read_at_last(&connections).await, "of a");
 }
 
+// Promise: security/peer-identity
 #[tokio::test(flavor = "multi_thread")]
 async fn revocation_at_either_end_closes_the_connection() {
     for revoking in ["a", "b"] {

@@ -218,6 +218,7 @@ mod tests {
         }
     }
 
+    // Promise: security/retention
     #[test]
     fn pruning_on_request_keeps_the_chain_verifiable() {
         let db = catalog();
@@ -229,6 +230,7 @@ mod tests {
         assert_eq!(verify(&db, None), Ok(unpruned));
     }
 
+    // Promise: security/retention
     #[test]
     fn pruning_keeps_the_chain_verifiable() {
         let db = catalog();

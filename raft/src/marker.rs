@@ -133,6 +133,7 @@ mod tests {
         assert!(matches!(check(dir.path(), 1, "b", &log), Err(MarkerError::Foreign { .. })));
     }
 
+    // Promise: hubs/store-lock
     #[test]
     fn a_directory_in_use_is_refused() {
         let dir = tempfile::tempdir().unwrap();
@@ -142,6 +143,7 @@ mod tests {
         lock(dir.path()).unwrap();
     }
 
+    // Promise: hubs/corrupt-log
     #[test]
     fn a_marked_directory_without_its_log_is_refused() {
         let dir = tempfile::tempdir().unwrap();

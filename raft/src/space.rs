@@ -289,6 +289,7 @@ mod tests {
         space.set_peers((1..).zip(rooms.iter().map(hub)).collect());
     }
 
+    // Promise: hubs/low-space
     #[test]
     fn large_writes_and_busy_namespaces_are_refused_first() {
         let space = Space::default();
@@ -326,6 +327,7 @@ mod tests {
         assert_eq!(snapshot_bytes_later(), 3);
     }
 
+    // Promise: hubs/low-space
     #[test]
     fn a_full_minority_does_not_block_the_others() {
         let space = Space::default();

@@ -214,6 +214,8 @@ async fn writes_continue_while_a_new_node_has_not_caught_up() {
     first.stop().await;
 }
 
+// Promise: hubs/durable-write
+// Promise: hubs/linearizable-read
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_acknowledged_without_a_majority() {
     let dir = tempfile::tempdir().unwrap();
@@ -387,6 +389,7 @@ async fn the_leader_backs_off_from_a_stopped_follower() {
     }
 }
 
+// Promise: hubs/unreachable-leader
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_nobody_can_connect_to_steps_down() {
     let dir = tempfile::tempdir().unwrap();

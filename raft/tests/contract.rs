@@ -2,6 +2,8 @@
 
 use crate::common::{cluster, leader_of, steady};
 
+// Promise: hubs/durable-write
+// Promise: hubs/watch
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();
@@ -24,6 +26,7 @@ async fn the_leader_of_three_passes_the_contract_suite() {
     }
 }
 
+// Promise: hubs/linearizable-read
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_of_three_passes_the_contract_suite() {
     let dir = tempfile::tempdir().unwrap();

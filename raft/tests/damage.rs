@@ -88,6 +88,7 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
+// Promise: hubs/catalog-rebuild
 #[tokio::test(flavor = "multi_thread")]
 async fn corruption_is_detected_or_harmless() {
     let clock = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().subsec_nanos();
@@ -163,6 +164,7 @@ async fn corruption_is_detected_or_harmless() {
     assert!(noticed > 0 && harmless > 0);
 }
 
+// Promise: hubs/catalog-rebuild
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unclosed_catalog_is_reused_and_a_damaged_one_is_rebuilt_from_the_log() {
     let dir = tempfile::tempdir().unwrap();

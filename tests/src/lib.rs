@@ -34,7 +34,6 @@ pub mod owners;
 mod polling;
 pub mod postgres;
 mod process;
-pub mod promise;
 pub mod proxy;
 pub mod reference;
 mod server_thread;

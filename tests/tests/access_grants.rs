@@ -3,6 +3,7 @@
 use fluvial_tests::federation::Federation;
 use serde_json::{Value, json};
 
+// Promise: grants/nested
 #[test]
 fn namespace_allow_only_adds_and_a_dry_run_deletes_nothing() {
     let fleet = Federation::start(1, &[]);

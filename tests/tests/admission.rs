@@ -40,6 +40,7 @@ fn until_dataset_deleted(api: &Api, kind: &str, name: &str) -> Value {
     ended
 }
 
+// Promise: scheduling/dataset-deleted-step
 #[test]
 fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     let up = with_storages();
@@ -79,6 +80,7 @@ fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     api.wait_until("dataload", "flow-load", "/status/datasetUids/d", |bound| *bound == second);
 }
 
+// Promise: scheduling/dataset-deleted
 #[test]
 fn operations_that_outlive_their_dataset_write_nothing() {
     let up = with_storages();
@@ -123,6 +125,7 @@ fn operations_that_outlive_their_dataset_write_nothing() {
     assert!(mirror.join("first").exists() && !mirror.join("second").exists());
 }
 
+// Promise: scheduling/dataset-renamed
 #[test]
 fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     let up = with_storages();
@@ -155,6 +158,7 @@ fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     change("after");
 }
 
+// Promise: sync/follow
 #[test]
 fn a_follower_of_two_targets_goes_on_with_one_after_a_cutover_to_the_other() {
     let up = with_storages();

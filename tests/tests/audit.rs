@@ -43,6 +43,7 @@ fn forge(federation: &mut Federation, sql: &str, reseal: bool) {
     wait_for(DEADLINE, "the hub to respond", || federation.serves(1));
 }
 
+// Promise: security/hash-chain
 #[test]
 fn audit_log_lists_changes_and_detects_tampering() {
     let mut federation = Federation::start(1, &[]);

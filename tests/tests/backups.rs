@@ -46,6 +46,7 @@ fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
+// Promise: backups/password-file
 #[test]
 fn password_files_are_read_as_restic_reads_them_and_open_existing_repositories() {
     let up = Up::start(1, &["a"]);
@@ -88,6 +89,7 @@ fn hub_snapshot_with_an_untrimmed_password_is_restored_from_its_file() {
     run("hub snapshot restore saved --password @password --data-dir restored --listen 127.0.0.1:1 --kubeconfig new");
 }
 
+// Promise: backups/recreate-dataset
 #[test]
 fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     let minio = Minio::start();
@@ -226,6 +228,8 @@ fn in_the_middle(api: &Api, kind: &str, name: &str) {
     });
 }
 
+// Promise: backups/atomic-snapshot
+// Promise: backups/verified-restore
 #[test]
 fn backup_and_restore_resume_after_the_agent_is_killed() {
     let mut federation = Federation::start(1, &["onprem"]);
@@ -266,6 +270,7 @@ fn backup_and_restore_resume_after_the_agent_is_killed() {
     assert_eq!(tree::difference(&source, &folder(&api.home("again", "homes"))), "");
 }
 
+// Promise: backups/rollback
 #[test]
 fn dataset_is_rolled_back_while_mounted() {
     let up = Up::start(1, &["onprem"]);
@@ -309,6 +314,7 @@ fn dataset_is_rolled_back_while_mounted() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: backups/create-once
 #[test]
 fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
     let up = Up::start(1, &["a"]);
@@ -371,6 +377,7 @@ fn a_backup_records_its_version_without_a_sync() {
     snapshots_are(both);
 }
 
+// Promise: backups/source-first
 #[test]
 fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     let up = Up::start(1, &["a"]);
@@ -397,6 +404,8 @@ fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
     assert_eq!(status["snapshot"]["files"], 3);
 }
 
+// Promise: backups/incomplete-restore
+// Promise: backups/incomplete-snapshot
 #[test]
 fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
     let (minio, up) = (Minio::start(), Up::start(1, &["a"]));
@@ -427,6 +436,7 @@ fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
     assert_eq!(fs::read(folder(&api.home("again", "homes")).join("fine")).unwrap(), b"12345");
 }
 
+// Promise: backups/safe-retention
 #[test]
 fn a_backup_whose_check_fails_forgets_no_snapshot() {
     let up = Up::start(1, &["a"]);

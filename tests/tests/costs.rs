@@ -237,6 +237,7 @@ fn the_parts_are_paused_and_deleted_with_their_operation() {
     clouds.minio.resume();
 }
 
+// Promise: limits/budget
 #[test]
 fn imports_are_charged_and_an_unknown_cost_passes_no_limit() {
     let clouds = Clouds::start();

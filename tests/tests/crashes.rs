@@ -32,6 +32,7 @@ fn compare(api: &Api, source: &Path) {
     assert_eq!(tree::difference(source, Path::new(home.strip_prefix("file://").unwrap())), "");
 }
 
+// Promise: migrations/resume
 #[test]
 fn migrations_in_both_directions_survive_agent_kills() {
     let minio = Minio::start();

@@ -39,6 +39,7 @@ fn a_folder_is_listed_read_and_compared() {
     assert!(missing.contains("no such"), "{missing}");
 }
 
+// Promise: datasets/manifest-replication
 #[test]
 fn manifest_survives_loss_of_the_hub_it_was_pushed_to() {
     let mut federation = Federation::start(3, &["a"]);
@@ -184,6 +185,7 @@ fn placements_follow_names_labels_count_and_spread_and_caches_follow_placements(
     });
 }
 
+// Promise: datasets/scan-empty
 #[test]
 fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
     let minio = Minio::start();
@@ -220,6 +222,7 @@ fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
     }
 }
 
+// Promise: datasets/scan-triggers
 #[test]
 fn changed_sources_are_rescanned_on_request_and_periodically() {
     let up = Up::start(1, &["a"]);

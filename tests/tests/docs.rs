@@ -1,11 +1,11 @@
-//! Consistency of the documentation: relative links resolve, and the promise ids that tests name exist.
+//! Consistency of the documentation: relative links resolve, and the README's figures are those of the benchmarks.
 
-use std::collections::BTreeSet;
 use std::fs::{read_dir, read_to_string, write};
 use std::path::{Path, PathBuf};
 
+mod promises;
+
 use fluvial_tests::bed::repo_root;
-use fluvial_tests::promise::{ids, is_documented};
 
 /// Every file with this extension below `folder`.
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
@@ -63,33 +63,6 @@ fn links_to_missing_files_and_headings_are_detected() {
     let good = "# One (`two`)\n[a](a.md) [b](#one-two) [c](https://example.org)\n```\n# three\n[d](code)\n```\n";
     write(&page, format!("{good}[e](b.md) [f](a.md#three)")).unwrap();
     assert_eq!(broken_links(&page), ["b.md", "a.md#three"]);
-}
-
-#[test]
-fn promise_ids_are_unique_on_each_page() {
-    for page in files(&repo_root().join("docs/semantics"), "md") {
-        let text = read_to_string(&page).unwrap();
-        let mut seen = BTreeSet::new();
-        for id in ids(&text) {
-            assert!(seen.insert(id), "{}: duplicate id {id}", page.display());
-        }
-    }
-}
-
-/// Finds a wrong id without running the slow test that names it.
-#[test]
-fn promises_named_by_tests_exist() {
-    let mut named = 0;
-    for file in files(&repo_root().join("tests/tests"), "rs") {
-        for promise in between(&read_to_string(&file).unwrap(), "promised(\"", '"') {
-            assert!(is_documented(promise), "{}: {promise:?} is not a PAGE/ID in docs/semantics", file.display());
-            named += 1;
-        }
-    }
-    assert!(named > 0, "no promise was found, so nothing was checked");
-    for unknown in ["store", "store/durable", "no-such-page/durable-write"] {
-        assert!(!is_documented(unknown), "{unknown}");
-    }
 }
 
 /// The numbers in a text, as written. Names such as `S3` and `p99` are not numbers.

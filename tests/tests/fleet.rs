@@ -14,7 +14,6 @@ use fluvial_proto::v1::agent_message::Message as FromAgent;
 use fluvial_proto::v1::hub_message::Message as FromHub;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::members::{CertificateIssuer, Member, MemberStats, Opened};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -31,9 +30,9 @@ fn state_since(api: &Api, cluster: &str) -> Value {
     api.get("cluster", cluster).unwrap()["status"]["stateSince"].clone()
 }
 
+// Promise: clusters/placed-paths
 #[test]
 fn wider_placement_waits_for_its_own_paths() {
-    promised("clusters/placed-paths");
     let mut federation = Federation::start(1, &["a"]);
     let api = federation.api.clone();
     let source = federation.folder().join("source");
@@ -56,6 +55,7 @@ fn wider_placement_waits_for_its_own_paths() {
     assert_eq!(whole["status"]["cachedFiles"], 2, "{whole}");
 }
 
+// Promise: clusters/failover
 #[test]
 fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
     let mut federation = Federation::start(3, &["a", "b"]);
@@ -157,6 +157,7 @@ fn resident_kib(process: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse().unwrap()
 }
 
+// Promise: clusters/slow-agent
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     let federation = tokio::task::spawn_blocking(|| Federation::start(1, &["steady"])).await.unwrap();

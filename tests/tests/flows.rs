@@ -31,6 +31,10 @@ fn load(name: &str, after: &str) -> Value {
     operation("DataLoad", name, after, json!({ "dataset": { "name": "tree", "namespace": "default" } }))
 }
 
+// Promise: migrations/one-at-a-time
+// Promise: scheduling/default-retention
+// Promise: scheduling/failed-dependency
+// Promise: scheduling/run-after
 #[test]
 fn chain_of_migrations_load_and_backup_runs_in_order() {
     let minio = Minio::start();
@@ -81,6 +85,7 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     });
 }
 
+// Promise: scheduling/failed-dependency
 #[test]
 fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     let up = Up::start(1, &["onprem"]);
@@ -157,6 +162,9 @@ fn training_example_flow_runs_end_to_end() {
     assert!(snapshot["id"].is_string(), "{snapshot}");
 }
 
+// Promise: scheduling/exactly-once
+// Promise: scheduling/step-retries
+// Promise: scheduling/substitution
 #[test]
 fn flow_resumes_at_the_failed_step_across_leader_changes() {
     let mut federation = Federation::start(3, &["m"]);
@@ -220,6 +228,8 @@ fn flow_resumes_at_the_failed_step_across_leader_changes() {
     assert_eq!(made.lines().count(), 4, "{made}");
 }
 
+// Promise: scheduling/pause
+// Promise: scheduling/runs
 #[test]
 fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     let minio = Minio::start();
@@ -274,6 +284,9 @@ fn operation_pauses_and_resumes_and_cluster_events_trigger_runs() {
     federation.api.home("tree", "s3");
 }
 
+// Promise: limits/windows
+// Promise: scheduling/concurrency-limits
+// Promise: scheduling/priority
 #[test]
 fn migrations_queue_for_link_slots_and_pause_outside_its_windows() {
     let minio = Minio::start();

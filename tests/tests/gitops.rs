@@ -11,7 +11,6 @@ use fluvial_model::kinds::KINDS;
 use fluvial_model::readiness;
 use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::{Up, stdout_of};
-use fluvial_tests::promise::promised;
 use serde_json::{Value, json};
 
 use self::fixture::{broken, condition, healthy, in_folder, piped, start};
@@ -27,9 +26,9 @@ fn helm(up: &Up, release: &str, manifest: &str) -> Result<String, String> {
     stdout_of(helm.arg(chart).args(["--take-ownership", "--wait", "--timeout=100s"]).output().unwrap())
 }
 
+// Promise: hubs/conditions
 #[test]
 fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
-    promised("hubs/conditions");
     let up = start();
     let api = &up.api;
     let cluster = "apiVersion: fluvial.io/v1alpha1\nkind: Cluster\nmetadata: {name: a}\nspec: {maxOperations: 4}\n";
@@ -80,6 +79,7 @@ fn helm_and_argo_cd_pass_what_is_ready_and_nothing_else() {
     assert_eq!((&again["status"]["state"], argo::health(&again).0.as_str()), (&json!("Pending"), "Progressing"));
 }
 
+// Promise: hubs/steps-are-not-pruned
 #[test]
 fn kubectl_owns_and_prunes_as_on_kubernetes() {
     let up = start();
@@ -98,7 +98,6 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     };
 
     // A flow waits for its dataset, and applying it again does not prune its step.
-    promised("hubs/steps-are-not-pruned");
     let flow = "apiVersion: fluvial.io/v1alpha1\nkind: DataFlow\nmetadata: {name: f, labels: {team: vision}}\n\
                 spec: {steps: [{name: s, kind: DataProcess, spec: {dataset: {name: set, mountPath: 'FOLDER/job'}, \
                 processor: {script: {command: [sh], source: 'true'}}}}]}\n---\n\
@@ -115,7 +114,6 @@ fn kubectl_owns_and_prunes_as_on_kubernetes() {
     assert_eq!(kubectl("get all --field-selector=status.phase=Complete -o name", "").lines().count(), 3);
 
     // From client-side to server-side apply, without a field.
-    promised("hubs/field-owners");
     kubectl("apply --server-side -f -", &dataset("tolerations: []"));
     kubectl("wait dataset/set --for=condition=Ready --timeout=60s", "");
     let spec = &api.get("dataset", "set").unwrap()["spec"];

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
@@ -71,11 +70,11 @@ fn until_logged(api: &Api, name: &str, text: &str) {
     });
 }
 
+// Promise: grants/closed
+// Promise: grants/granted
+// Promise: grants/left-out
 #[test]
 fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
-    promised("grants/closed");
-    promised("grants/left-out");
-    promised("grants/granted");
     let mut fleet = Federation::start(1, &[]);
     let (top, admin) = (&fleet.folder().to_owned(), &fleet.api.clone());
     mark(top, &["home/.ssh/key", "home/.bashrc", "home/notes", "ours/set/file", "theirs/file"]);
@@ -131,11 +130,12 @@ fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
     until_logged(user, "survives", "begun\nmarker\n");
 }
 
+// Promise: processes/granted-folders
+// Promise: processes/hidden
+// Promise: processes/isolation
+// Promise: processes/own-processes
 #[test]
 fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
-    promised("processes/own-processes");
-    promised("processes/hidden");
-    promised("processes/granted-folders");
     let up = Up::start(1, &["a"]);
     let (top, admin) = (up.folder(), &up.api);
     let (at, user) = (top.display(), &editor(admin, top));
@@ -175,6 +175,9 @@ fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
     run(admin, &format!("unmount {at}/mount -n other"));
 }
 
+// Promise: processes/hidden
+// Promise: processes/host-user
+// Promise: processes/own-processes
 #[test]
 fn a_users_job_that_runs_as_root_sees_no_closed_path_and_has_few_privileges() {
     const SYS_PTRACE: u64 = 1 << 19;

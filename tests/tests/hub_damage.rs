@@ -65,6 +65,7 @@ fn is_refused(federation: &mut Federation, hub: usize, how: &str) {
     assert!(!output.contains("panicked"), "{how}: {output}");
 }
 
+// Promise: hubs/corrupt-log
 #[test]
 fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
     let seed = seed();

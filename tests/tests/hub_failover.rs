@@ -5,7 +5,6 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -13,10 +12,11 @@ fn hubs(api: &Api) -> Vec<Value> {
     serde_json::from_str(&api.fluvial(&["hub", "members", "-o", "json"]).unwrap()).unwrap()
 }
 
+// Promise: hubs/failover
+// Promise: hubs/keep
+// Promise: hubs/survivor
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
-    promised("hubs/failover");
-    promised("hubs/survivor");
     let mut fleet = Federation::start(3, &["a"]);
     let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
     let path = |name: &str| folder.join(name).display().to_string();
@@ -126,9 +126,9 @@ fn balancer(hub: String, dead: usize) -> String {
     url
 }
 
+// Promise: hubs/one-address
 #[test]
 fn a_command_passes_by_dead_hubs_behind_one_address() {
-    promised("hubs/one-address");
     let fleet = Federation::start(1, &[]);
     let public = balancer(fleet.urls[0].replace("https://", ""), 3);
     let outsider = Api { kubeconfig: fleet.folder().join("outside/kubeconfig") };

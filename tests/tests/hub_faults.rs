@@ -81,6 +81,7 @@ fn all_hubs_killed_at_once_lose_nothing() {
     });
 }
 
+// Promise: hubs/linearizable-read
 #[test]
 fn partitioned_leader_serves_neither_writes_nor_reads() {
     let mut federation = Federation::start_in_namespaces(3);
@@ -97,6 +98,7 @@ fn partitioned_leader_serves_neither_writes_nor_reads() {
     });
 }
 
+// Promise: hubs/readiness
 #[test]
 fn hub_without_a_majority_is_not_ready_and_has_no_leader() {
     let mut federation = Federation::start_in_namespaces(3);
@@ -215,6 +217,7 @@ fn follower_on_a_slow_link_does_not_block_writes() {
     });
 }
 
+// Promise: hubs/durable-write
 #[test]
 fn power_cut_everywhere_loses_nothing_that_was_acknowledged() {
     let seed = seed();

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use fluvial_tests::federation::{DEADLINE, Federation};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 
 const DIRECTORIES: usize = 6000;
@@ -14,10 +13,9 @@ fn count_files(directory: &Path) -> usize {
     entries.map(|path| 1 + if path.is_dir() { count_files(&path) } else { 0 }).sum()
 }
 
+// Promise: hubs/manifest-repair
 #[test]
 fn many_directories_take_few_files_and_an_agent_restores_a_damaged_block() {
-    promised("hubs/manifest-database");
-    promised("hubs/manifest-repair");
     let mut federation = Federation::start(1, &["a", "b"]);
     let source = federation.folder().join("source");
     for number in 0..DIRECTORIES {

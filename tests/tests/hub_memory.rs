@@ -6,7 +6,6 @@ use fluvial_tests::bed::{fluvial_bin, repo_root, script};
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::hostile::get;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for_async;
 use http::Method;
 use serde_json::{Value, json};
@@ -57,9 +56,10 @@ impl Hub {
     }
 }
 
+// Promise: hub-limits/expansion
+// Promise: hub-limits/memory-budget
 #[tokio::test(flavor = "multi_thread")]
 async fn input_that_expands_is_refused_with_its_cause() {
-    promised("hub-limits/expansion");
     let hub = Hub::start();
     let mut ann = hub.connect(&hub.ann).await;
     let aliases = format!("sql: &a {}\nmore: [{}]", "a".repeat(100_000), "*a,".repeat(30_000));
@@ -107,10 +107,10 @@ async fn input_that_expands_is_refused_with_its_cause() {
     assert_eq!(hub.ann.get("dataset", "merged").unwrap()["metadata"]["labels"], json!({ "a": "b", "c": "d" }));
 }
 
+// Promise: hub-limits/memory-budget
+// Promise: hub-limits/stalled-clients
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_fill_only_their_users_share_and_are_given_up() {
-    promised("hub-limits/memory-budget");
-    promised("hub-limits/stalled-clients");
     let hub = Hub::start();
     let (mut ann, mut admin) = (hub.connect(&hub.ann).await, hub.connect(&hub.federation.api).await);
     for number in 0..40 {

@@ -7,15 +7,14 @@ use fluvial_tests::bed::{fluvial_bin, free_port};
 use fluvial_tests::clock::Clock;
 use fluvial_tests::faults::{follows, ready};
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Process, stdout_of};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
 const DAY: i64 = 86_400;
 
+// Promise: hubs/reverted-replica
 #[test]
 fn a_hub_on_a_reverted_disk_catches_up_and_is_ready_only_then() {
-    promised("hubs/reverted-replica");
     let mut fleet = Federation::start(3, &[]);
     let leader = fleet.leader();
     let hub = if leader == 3 { 2 } else { 3 };
@@ -76,9 +75,9 @@ fn the_administrator_is_warned_renewed_and_never_locked_out() {
     stdout_of(run(&copy, &["get", "namespaces"])).unwrap();
 }
 
+// Promise: hubs/keep
 #[test]
 fn an_agent_finds_a_hub_restored_elsewhere_and_later_joins_a_new_fleet() {
-    promised("hubs/keep");
     let mut lost = Federation::start(1, &["a"]);
     let (api, folder) = (lost.api.clone(), lost.folder().to_owned());
     let path = |name: &str| folder.join(name).display().to_string();

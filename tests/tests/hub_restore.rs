@@ -124,6 +124,9 @@ fn welcomed(federation: &Federation, member: &str, times: usize) {
     });
 }
 
+// Promise: hubs/atomic-restore
+// Promise: hubs/fencing
+// Promise: hubs/grace-period
 #[test]
 fn agents_keep_their_data_across_a_hub_restore() {
     let minio = Minio::start();

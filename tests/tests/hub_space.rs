@@ -4,7 +4,6 @@ use std::fs;
 
 use fluvial_tests::connection::{Call, Connection, Protocol, kubeconfig_tls};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::{wait_for, wait_for_async};
 use http::Method;
@@ -33,9 +32,9 @@ async fn editor(federation: &Federation) -> Connection {
     Connection::open(address, &kubeconfig_tls(&ann.kubeconfig).unwrap(), Protocol::Http2).await.unwrap()
 }
 
+// Promise: hubs/bounded-files
 #[tokio::test(flavor = "multi_thread")]
 async fn edits_of_a_large_object_never_fill_the_disk() {
-    promised("hubs/bounded-files");
     let federation = Federation::start_on_disks(1);
     let mut ann = editor(&federation).await;
     ann.succeed(create_large(0)).await.unwrap();
@@ -47,10 +46,10 @@ async fn edits_of_a_large_object_never_fill_the_disk() {
     }
 }
 
+// Promise: hubs/deletion-frees
+// Promise: hubs/low-space
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
-    promised("hubs/low-space");
-    promised("hubs/deletion-frees");
     let mut federation = Federation::start_on_disks(1);
     federation.add_member("a");
     let (api, mut ann) = (&federation.api, editor(&federation).await);
@@ -91,6 +90,7 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
     wait_for(DEADLINE, "the warning to end", || if is_warned() { Err(federation.disks[0].use_of()) } else { Ok(()) });
 }
 
+// Promise: hubs/manifest-limit
 #[test]
 fn a_new_manifest_waits_for_space_and_says_so() {
     let mut federation = Federation::start_on_disks(1);

@@ -14,6 +14,7 @@ fn wait_for_writes(clients: &Clients, more: u64) {
     });
 }
 
+// Promise: hubs/graceful-shutdown
 #[test]
 fn rolling_restart_under_load_loses_nothing() {
     let mut federation = Federation::start(3, &[]);

@@ -20,6 +20,7 @@ fn bearer(admin: &Api, token: &str) -> Api {
     Api { kubeconfig }
 }
 
+// Promise: security/oidc
 #[test]
 fn oidc_token_grants_its_users_roles() {
     let up = Up::start(1, &["a"]);

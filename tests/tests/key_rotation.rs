@@ -82,6 +82,7 @@ fn kept(federation: &Federation, hub: usize) -> usize {
     std::fs::read_dir(federation.hub_dir(hub).join("keys")).map(Iterator::count).unwrap_or_default()
 }
 
+// Promise: security/online-rotation
 #[test]
 fn ca_rotation_under_load_drops_no_requests() {
     let mut federation = Federation::start_with(3, &["alpha", "gamma"], &["--certificate-lifetime", "60s"]);
@@ -198,6 +199,7 @@ fn ca_rotation_can_be_undone_before_and_after_activation() {
     assert!(none.contains("no rotation of the authority key is under way"), "{none}");
 }
 
+// Promise: security/online-rotation
 #[test]
 fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
     const SECRETS: usize = 300;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use fluvial_tests::kubernetes::Installation;
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
 
@@ -13,7 +12,6 @@ const FILES: u64 = 80;
 
 #[test]
 fn a_copy_uses_the_pods_of_all_nodes_and_outlives_one() {
-    promised("migrations/all-nodes");
     let mut bed = Installation::prepare();
     let _two = bed.add_node("two");
     bed.join("k").unwrap();

@@ -9,12 +9,12 @@ use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::{DEADLINE, stdout_of};
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{Cluster, deployed};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 const FLUIDS: &str = "datasets,alluxioruntimes,thinruntimes,dataloads,pv,pvc,statefulsets,cronjobs,jobs,nodes";
 
+// Promise: kubernetes/takeover
 #[test]
 fn a_cluster_leaves_fluid_and_an_upgrade_keeps_its_access() {
     let cluster = Cluster::start();
@@ -83,7 +83,6 @@ fn create_fluids_objects(cluster: &Cluster) {
 }
 
 fn leaves_fluid(cluster: &Cluster) {
-    promised("kubernetes/takeover");
     create_fluids_objects(cluster);
     let columns = "--output=custom-columns=:metadata.uid,:metadata.finalizers,:metadata.deletionTimestamp,:status.hcfs";
     let all = || kubectl(cluster, &format!("get {FLUIDS} --all-namespaces {columns}"));

@@ -9,7 +9,6 @@ use fluvial_tests::kubernetes::privileges::granted;
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Installation};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -89,6 +88,10 @@ const UNUSED: [&str; 41] = [
     "patch vineyardruntimes.data.fluid.io/status",
 ];
 
+// Promise: kubernetes/grants
+// Promise: kubernetes/sidecar
+// Promise: kubernetes/uninstall
+// Promise: scheduling/pause-process
 #[test]
 fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     let bed = Installation::prepare();
@@ -130,7 +133,6 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     store.put_object("data", "large", &content);
     store.put_object("data", "later", &tree::bytes(2, 9 << 20));
     bed.cluster.apply(&dataset("set", &store)).unwrap();
-    promised("kubernetes/grants");
     let advice = "has not granted the agent its Secret store: in that cluster, run `fluvial member grants default |";
     bed.cluster.wait_long(LONG, "dataset", "set", "/status/conditions", |all| all.to_string().contains(advice));
     bed.grant(&["default"]);

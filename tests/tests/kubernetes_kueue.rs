@@ -17,6 +17,13 @@ use fluvial_tests::minio::Minio;
 
 use self::common::{Bed, apply_server_side, define, kubeconfig_of, multicluster, object, upload};
 
+// Promise: kubernetes/dispatcher-outage
+// Promise: kubernetes/imported-profiles
+// Promise: kubernetes/nomination
+// Promise: kubernetes/placements
+// Promise: kubernetes/published-profiles
+// Promise: kubernetes/ready
+// Promise: kubernetes/shared-loads
 #[test]
 fn jobs_follow_their_data_and_clusters_are_exchanged_as_profiles() {
     let (cluster, minio) = (Cluster::start(), Minio::start());

@@ -12,7 +12,6 @@ use fluvial_tests::federation::{DEADLINE, Federation, stdout_of};
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, Member, SCARCE};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -45,6 +44,9 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
     object["status"].clone()
 }
 
+// Promise: kubernetes/claim
+// Promise: kubernetes/references
+// Promise: kubernetes/volume-id
 #[test]
 fn pods_keep_reading_when_serving_processes_are_killed() {
     let mut member = Member::start();
@@ -171,6 +173,7 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
     Federation::until_cache_is_empty(&member.federation.member_dir("k"));
 }
 
+// Promise: kubernetes/pinned-volume
 #[test]
 fn dataset_placed_by_the_hub_is_readable_by_pods() {
     let member = Member::start();
@@ -223,7 +226,6 @@ fn dataset_placed_by_the_hub_is_readable_by_pods() {
 
 /// A pod and a job read earlier versions of `models` after the dataset has moved on.
 fn pods_keep_their_version(member: &Member, source: &Path) {
-    promised("kubernetes/pinned-volume");
     let api = &member.federation.api;
     let publish = |text: &str| {
         fs::write(source.join("note"), text).unwrap();
@@ -312,6 +314,7 @@ fn datasets_are_served_again_after_the_api_server_was_killed() {
     is_served(&cluster, "second");
 }
 
+// Promise: kubernetes/adopt
 #[test]
 fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     let cluster = Cluster::start();
@@ -425,6 +428,8 @@ fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     assert!(ended("databackup", "backup", "Failed").contains("BackupRepository"));
 }
 
+// Promise: kubernetes/late-crds
+// Promise: kubernetes/ownership
 #[test]
 fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let cluster = Cluster::start();
@@ -456,7 +461,6 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
         ("thin", "ThinRuntime", "minio://theirs/set", ("minio-url", url), ["minio-access-key", "minio-access-secret"]),
     ] {
         if kind == "ThinRuntime" {
-            promised("kubernetes/late-crds");
             cluster.define_kinds();
         }
         let option =
@@ -568,6 +572,7 @@ fn claims_and_runtimes_recover(cluster: &Cluster, federation: &Federation) {
 
 const PODS: usize = 200;
 
+// Promise: kubernetes/webhook
 #[test]
 fn new_pods_run_where_their_data_is() {
     let mut cluster = Cluster::start();
@@ -609,6 +614,7 @@ fn new_pods_run_where_their_data_is() {
     });
 }
 
+// Promise: kubernetes/replicas
 #[test]
 fn runtime_replicas_set_the_number_of_caching_nodes() {
     let cluster = Cluster::start();

@@ -16,7 +16,6 @@ use fluvial_tests::federation::stdout_of;
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster, IMAGE, Installation, Node, deployed, image_of};
 use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -32,6 +31,11 @@ const PLATFORM: &str = "--namespace=platform";
 const OTHER_APPLICATION: [&str; 4] = ["pod/shop", "secret/shop", "persistentvolumeclaim/shop", "resourcequota/team"];
 const MIRROR_BYTES: usize = 24 << 20;
 
+// Promise: kubernetes/agent-replacement
+// Promise: kubernetes/agent-upgrade
+// Promise: kubernetes/sub-path
+// Promise: kubernetes/uninstall
+// Promise: writable-mounts/agent-crash
 #[test]
 fn pods_read_and_write_through_a_platform_teams_month() {
     let mut bed = Installation::prepare();
@@ -59,7 +63,6 @@ fn pods_read_and_write_through_a_platform_teams_month() {
     helm(&bed, &["rollback", "fluvial"]);
     workloads.go_on("the rollback");
 
-    promised("kubernetes/agent-replacement");
     let mirror = Mirror::start(&bed, &store);
     bed.cluster.kubectl(&["uncordon", "two"]).unwrap();
     bed.cluster.kubectl(&["cordon", "one"]).unwrap();
@@ -75,12 +78,10 @@ fn pods_read_and_write_through_a_platform_teams_month() {
     until_rolled_out(&bed);
     workloads.go_on("the drain");
 
-    promised("kubernetes/sub-path");
     let killed = bed.node.command("pkill").args(["-KILL", "-f", workloads::NODE_MOUNT_PROCESSES]).status().unwrap();
     assert!(killed.success());
     workloads.recover("the death of the mount processes");
 
-    promised("kubernetes/secrets");
     for node in [&bed.node, &two] {
         assert_eq!(files_with(node, &store.secret_key), "", "the key is on the disk of node {}", node.name);
     }
@@ -89,7 +90,6 @@ fn pods_read_and_write_through_a_platform_teams_month() {
     install(&bed, &deployed("chart"), IMAGE);
     workloads.recover("a new installation");
 
-    promised("kubernetes/uninstall");
     workloads.stop();
     bed.federation.api.fluvial(&["cluster", "remove", "k"]).unwrap();
     wait_for(LONG, "the agents to be removed", || {
@@ -255,6 +255,10 @@ fn until_bound(cluster: &Cluster, name: &str) {
     cluster.wait_long(LONG, "dataset", name, "/status/phase", |phase| phase == "Bound");
 }
 
+// Promise: kubernetes/causes
+// Promise: kubernetes/download
+// Promise: kubernetes/host-paths
+// Promise: kubernetes/owner
 #[test]
 fn volumes_honour_owners_and_statuses_name_causes() {
     let mut bed = Installation::prepare();

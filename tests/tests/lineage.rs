@@ -20,6 +20,7 @@ fn job(api: &Api, options: &str, script: &str) -> Result<String, String> {
     api.fluvial(&[&["process", "--mount-path=/mnt"], &options[..], &["--", "sh", "-c", script]].concat())
 }
 
+// Promise: processes/one-version
 #[test]
 fn a_job_sees_one_version_or_fails() {
     let up = Up::start(1, &["a"]);
@@ -61,6 +62,7 @@ fn a_job_sees_one_version_or_fails() {
     }
 }
 
+// Promise: processes/location
 #[test]
 fn a_job_runs_where_its_version_is_kept() {
     let up = Up::start(1, &["a", "b"]);
@@ -97,6 +99,7 @@ fn lineage_server() -> (String, mpsc::Receiver<Value>) {
     (url, received)
 }
 
+// Promise: processes/results
 #[test]
 fn results_are_readable_at_once_and_their_lineage_outlives_the_jobs() {
     let (url, events) = lineage_server();

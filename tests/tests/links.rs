@@ -44,6 +44,7 @@ fn copied(api: &Api) -> [(u64, bool); 2] {
     })
 }
 
+// Promise: limits/cap
 #[test]
 fn two_migrations_over_one_link_share_its_bandwidth() {
     let minio = Minio::start();
@@ -94,6 +95,7 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     }
 }
 
+// Promise: limits/cap
 #[test]
 fn migrations_on_a_thin_link_run_side_by_side_and_speed_up_when_it_is_raised() {
     let minio = Minio::start();

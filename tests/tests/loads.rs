@@ -40,6 +40,7 @@ fn forget(files: &[PathBuf]) {
     }
 }
 
+// Promise: clusters/page-cache
 #[test]
 fn load_fetches_selected_paths_into_cache_and_page_cache() {
     let up = Up::start(1, &["a"]);
@@ -158,6 +159,8 @@ fn checkpointed_bytes(federation: &Federation, member: &str) -> u64 {
     String::from_utf8_lossy(&output.unwrap().stdout).trim().parse().unwrap_or(0)
 }
 
+// Promise: clusters/completion
+// Promise: mounts/partial-files
 #[test]
 fn killed_agent_resumes_partial_downloads() {
     let minio = Minio::start();
@@ -196,6 +199,7 @@ fn killed_agent_resumes_partial_downloads() {
     wait_for_mount_processes_to_exit(federation.folder());
 }
 
+// Promise: clusters/retention
 #[test]
 fn cancelled_load_stops_immediately_and_keeps_fetched_data() {
     let minio = Minio::start();
@@ -239,6 +243,7 @@ fn small_cache() -> Federation {
     federation
 }
 
+// Promise: clusters/partial-load
 #[test]
 fn a_load_fetches_what_it_can_before_it_fails() {
     let federation = small_cache();
@@ -251,6 +256,7 @@ fn a_load_fetches_what_it_can_before_it_fails() {
     }
 }
 
+// Promise: clusters/removal
 #[test]
 fn removing_a_connected_cluster_empties_its_cache() {
     let federation = small_cache();

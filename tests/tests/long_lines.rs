@@ -23,6 +23,7 @@ fn far_store(files: usize) -> (Up, MemoryS3, Line) {
     (up, store, line)
 }
 
+// Promise: migrations/streams
 #[test]
 fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     let (up, store, line) = far_store(60);
@@ -41,6 +42,7 @@ fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
 }
 
+// Promise: migrations/bottleneck
 #[test]
 fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
     let (up, store, _line) = far_store(400);
@@ -55,6 +57,7 @@ fn a_target_that_throttles_is_the_bottleneck_and_gets_every_file() {
     }
 }
 
+// Promise: datasets/first-scan
 #[test]
 fn a_sync_of_a_new_bucket_and_the_next_scan_ask_about_no_object() {
     const OBJECTS: usize = 50;

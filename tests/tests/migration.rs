@@ -67,6 +67,7 @@ fn dry_run_shows_route_and_bytes_without_copying() {
     assert!(homes.as_array().is_none_or(Vec::is_empty), "{homes}");
 }
 
+// Promise: migrations/cleanup
 #[test]
 fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
     let minio = Minio::start();
@@ -91,6 +92,7 @@ fn a_cancelled_migration_leaves_nothing_and_another_one_can_follow() {
     api.fluvial(&["migrate", "tree", "--to", "s3", "--wait", "--timeout", "60s"]).unwrap();
 }
 
+// Promise: migrations/one-at-a-time
 #[test]
 fn second_concurrent_migration_to_the_same_storage_is_rejected() {
     let minio = Minio::start();
@@ -175,6 +177,7 @@ fn migration_within_one_store_uses_server_side_copy() {
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
 }
 
+// Promise: migrations/import
 #[test]
 fn import_from_an_external_location_never_overwrites() {
     let minio = Minio::start();
@@ -258,6 +261,9 @@ fn azure_round_trip_and_wrong_key_is_reported_without_leaking() {
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
 }
 
+// Promise: migrations/edits
+// Promise: migrations/incremental
+// Promise: migrations/transient
 #[test]
 fn a_migration_outlasts_its_credentials_and_the_next_one_sends_only_what_changed() {
     let minio = Minio::start();

@@ -27,6 +27,7 @@ const AGENT_PEAK: u64 = 192 << 20;
 /// Maximum memory of a mount process.
 const MOUNT_PEAK: u64 = 128 << 20;
 
+// Promise: mounts/source-outage
 #[test]
 fn readers_do_not_notice_a_source_that_fails_now_and_then() {
     let minio = Minio::start();
@@ -98,6 +99,8 @@ fn an_open_file_is_read_with_a_rotated_key() {
     mount.end(&up.api);
 }
 
+// Promise: mounts/handled-signals
+// Promise: mounts/killed-reader
 #[test]
 fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
     let minio = Minio::start();
@@ -157,6 +160,7 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
     }
 }
 
+// Promise: mounts/verification
 /// Migrates the dataset first so that its files have digests, then reads them through the fault proxy.
 #[test]
 fn corrupt_source_data_is_detected_by_digest() {
@@ -185,6 +189,7 @@ fn corrupt_source_data_is_detected_by_digest() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: mounts/tier-failure
 #[test]
 fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     let minio = Minio::start();
@@ -226,11 +231,13 @@ fn a_cache_that_is_full_or_read_only_fails_no_reader() {
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: clusters/memory-limit
 #[test]
 fn memory_is_bounded_with_a_huge_file_and_many_readers() {
     memory_of_64_readers(100 << 30, "256Mi");
 }
 
+// Promise: clusters/memory-limit
 #[test]
 fn memory_is_bounded_while_a_large_file_is_cached() {
     // The whole file fits in the tier.
@@ -372,6 +379,7 @@ fn files_of_a_killed_mount_process_use_space_only_while_open() {
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: mounts/partial-files
 #[test]
 fn random_kills_never_give_a_reader_a_wrong_byte() {
     let kills = number("FLUVIAL_KILLS").unwrap_or(KILLS);

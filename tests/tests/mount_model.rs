@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
-use fluvial_tests::promise::promised;
 use fluvial_tests::reference::{EntryState, Op, Outcome, Path, Reference, SLOTS};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
@@ -214,12 +213,11 @@ fn rand_seed() -> u64 {
 
 #[test]
 fn mounted_folder_matches_the_reference_model() {
-    promised("writable-mounts/local-rename");
     compare(HomeKind::Folder, 20, 60);
 }
 
+// Promise: writable-mounts/s3-metadata
 #[test]
 fn mounted_bucket_matches_the_reference_model() {
-    promised("writable-mounts/s3-rename");
     compare(HomeKind::Bucket, 4, 40);
 }

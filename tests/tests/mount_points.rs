@@ -8,7 +8,6 @@ use std::sync::mpsc;
 
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::mount::{HomeKind, Mounted, kill, mount_processes, writable_dataset};
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -30,9 +29,9 @@ fn restart_agent(federation: &mut Federation) {
     federation.run_member("a");
 }
 
+// Promise: mounts/guard
 #[test]
 fn no_write_lands_in_the_directory_under_a_mount() {
-    promised("mounts/guard");
     let (mut federation, mount) = mounted("ReadWriteMany");
     let (home, directory) = (federation.folder().join("home"), mount.directory.clone());
     let (running, stopped) = mpsc::channel::<()>();
@@ -92,7 +91,6 @@ fn mount_that_is_not_served_gives_way_to_another() {
 
 #[test]
 fn open_in_an_unmounted_directory_ends_at_once() {
-    promised("mounts/unmount");
     let mut federation = Federation::start(1, &["a"]);
     let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();

@@ -32,6 +32,7 @@ fn read(mount: &Mounted, number: u64) {
     assert!(fs::read(mount.directory.join(number.to_string())).unwrap() == tree::bytes(number, BYTES), "file {number}");
 }
 
+// Promise: mounts/small-files
 #[test]
 fn cached_files_are_opened_without_the_agent_and_counted() {
     let (mut federation, mount) = mount_cached_files();

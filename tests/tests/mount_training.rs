@@ -10,7 +10,6 @@ use std::process::Command;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::steps::s3_options_at;
 use fluvial_tests::tree;
@@ -52,6 +51,8 @@ fn shell(directory: &Path, script: &str) -> Command {
     command
 }
 
+// Promise: writable-mounts/failed-write
+// Promise: writable-mounts/staging-limit
 #[test]
 fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     let shard = tree::bytes(1, 12 * MIB);
@@ -59,7 +60,6 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     let mount = bed.mount(&[]);
     let at = |name: &str| mount.directory.join(name);
 
-    promised("writable-mounts/staging-limit");
     let read = |name: &str| {
         // No version has it, so it is not read from the cache.
         bed.minio.put_object("data", name, &shard);
@@ -72,7 +72,6 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     let good = tree::bytes(2, 14 * MIB);
     fs::write(at("last.ckpt"), &good).unwrap();
 
-    promised("writable-mounts/failed-write");
     let mut file = File::create(at("last.ckpt")).unwrap();
     assert_eq!(file.write_all(&vec![1; 20 * MIB]).unwrap_err().raw_os_error(), Some(libc::ENOSPC));
     assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::ENOSPC));
@@ -88,6 +87,8 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     mount.end(&bed.federation.api);
 }
 
+// Promise: writable-mounts/own-upload
+// Promise: writable-mounts/store-outage
 #[test]
 fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
     let bed = Bed::with(&[("run/other", b"other")]);
@@ -102,8 +103,6 @@ fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
     other.read_exact_at(&mut [0; 5], 0).unwrap();
     bed.proxy.set(Some(Plan { fault: Fault::Status(503), every: 1 }));
 
-    promised("writable-mounts/own-upload");
-    promised("writable-mounts/store-outage");
     std::thread::scope(|scope| {
         let upload = scope.spawn(|| log.sync_all());
         wait_for(DEADLINE, "the upload to outlast the retries of a request", || {
@@ -125,9 +124,9 @@ fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
     mount.end(&bed.federation.api);
 }
 
+// Promise: writable-mounts/cached-reads
 #[test]
 fn unchanged_objects_are_read_from_the_cache() {
-    promised("writable-mounts/cached-reads");
     let files = [("small", tree::bytes(1, 5000)), ("large", tree::bytes(2, 9 * MIB))];
     let bed = Bed::with(&files.each_ref().map(|(name, contents)| (*name, &contents[..])));
     let (api, mount) = (&bed.federation.api, bed.mount(&[]));
@@ -151,9 +150,10 @@ fn unchanged_objects_are_read_from_the_cache() {
     mount.end(api);
 }
 
+// Promise: writable-mounts/owner
+// Promise: writable-mounts/s3-directory-rename
 #[test]
 fn an_owner_without_root_writes_and_renames_directories() {
-    promised("writable-mounts/owner");
     let bed = Bed::with(&[("lib/first.py", b"")]);
     let mount = bed.mount(&["--owner", "65534:65534"]);
     let time = || mount.directory.join("lib").metadata().unwrap().modified().unwrap();
@@ -168,7 +168,6 @@ fn an_owner_without_root_writes_and_renames_directories() {
     assert_eq!(mount.directory.join("step/a/f").metadata().unwrap().uid(), 65534);
     assert!(time() > before, "Python's importer needs a directory's time to change");
 
-    promised("writable-mounts/s3-directory-rename");
     (0..1001).for_each(|number| bed.minio.put_object("data", &format!("many/{number}"), b""));
     let moved = fs::rename(mount.directory.join("many"), mount.directory.join("moved"));
     assert_eq!(moved.unwrap_err().raw_os_error(), Some(libc::EXDEV));

@@ -19,7 +19,6 @@ use fluvial_tests::bed::closed_address;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, kill, mount_processes, peak, writable_dataset};
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::{file_uri, s3_options};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -59,7 +58,6 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let at = |path: &str| mount.directory.join(path);
     assert_eq!(fs::read(at("first")).unwrap(), b"first");
 
-    promised("writable-mounts/durable-close");
     let mut file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o640).open(at("new")).unwrap();
     file.write_all(b"hello").unwrap();
     file.sync_all().unwrap();
@@ -98,7 +96,6 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     assert_eq!(names(""), ["dir", "empty", "first"]);
     assert_eq!(names("dir"), ["renamed"]);
 
-    promised("writable-mounts/unlink-open");
     let mut open = File::options().read(true).write(true).open(at("dir/renamed")).unwrap();
     fs::remove_file(at("dir/renamed")).unwrap();
     assert_eq!((home("dir/renamed"), at("dir").exists()), (None, true));
@@ -115,7 +112,6 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     symlink("first", at("link")).unwrap();
     assert_eq!(fs::read_link(at("link")).unwrap(), PathBuf::from("first"));
     assert_eq!(fs::read(at("link")).unwrap(), b"first");
-    promised("writable-mounts/symlink-escape");
     assert_eq!(errno(symlink("/etc/passwd", at("out"))), 1);
     assert_eq!(errno(symlink("../out", at("out"))), 1);
     fs::set_permissions(at("first"), Permissions::from_mode(0o751)).unwrap();
@@ -130,7 +126,6 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     fs::set_permissions(at("empty"), Permissions::from_mode(0o700)).unwrap();
     assert_eq!(at("empty").metadata().unwrap().mode() & 0o7777, 0o700);
 
-    promised("writable-mounts/unsupported");
     assert_eq!(errno(fs::hard_link(at("first"), at("second"))), 1);
     let fifo = Command::new("mkfifo").arg(at("fifo")).stderr(Stdio::piped()).output().unwrap();
     assert!(String::from_utf8_lossy(&fifo.stderr).contains("not permitted"), "{fifo:?}");
@@ -138,7 +133,6 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     let output = Command::new("python3").args(["-c", set]).arg(at("first")).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "95", "{output:?}");
 
-    promised("writable-mounts/rescan");
     let reader = Mounted { directory: up.folder().join("reader") };
     let shown = reader.directory.to_str().unwrap();
     api.fluvial(&["mount", "set", shown, "--cluster", "b", "--read-only", "--detach"]).unwrap();
@@ -159,11 +153,18 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     api.wait_until("dataset", "set", "/status/root", |root| *root != before);
 }
 
+// Promise: writable-mounts/rescan
+// Promise: writable-mounts/symlink-escape
+// Promise: writable-mounts/unlink-open
+// Promise: writable-mounts/unsupported
 #[test]
 fn all_writes_reach_the_backing_folder() {
     everything_that_is_written_is_at_the_home(HomeKind::Folder);
 }
 
+// Promise: writable-mounts/durable-close
+// Promise: writable-mounts/s3-metadata
+// Promise: writable-mounts/unlink-open
 #[test]
 fn all_writes_reach_the_backing_bucket() {
     everything_that_is_written_is_at_the_home(HomeKind::Bucket);
@@ -176,7 +177,6 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
     writable_dataset(&up.api, kind, "ReadWriteMany", up.folder(), minio.as_ref());
     let one = Mounted::by(&up.api, "set", "a", up.folder().join("one"));
     let two = Mounted::by(&up.api, "set", "b", up.folder().join("two"));
-    promised("writable-mounts/close-to-open");
     let mut kept = Vec::new();
     for round in 0..20_usize {
         let (writer, reader) = if round % 2 == 0 { (&one, &two) } else { (&two, &one) };
@@ -218,16 +218,19 @@ fn two_mounts_see_what_the_other_closed(kind: HomeKind) {
     one.end(&up.api);
 }
 
+// Promise: writable-mounts/close-to-open
 #[test]
 fn folder_mounts_have_close_to_open_consistency() {
     two_mounts_see_what_the_other_closed(HomeKind::Folder);
 }
 
+// Promise: writable-mounts/close-to-open
 #[test]
 fn bucket_mounts_have_close_to_open_consistency() {
     two_mounts_see_what_the_other_closed(HomeKind::Bucket);
 }
 
+// Promise: writable-mounts/write-routing
 #[test]
 fn each_path_belongs_to_its_source() {
     let minio = Minio::start();
@@ -255,7 +258,6 @@ fn each_path_belongs_to_its_source() {
     let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
     let at = |path: &str| mount.directory.join(path);
 
-    promised("writable-mounts/write-routing");
     fs::write(at("in/bucket/new"), "in the bucket").unwrap();
     fs::write(at("in/folder/new"), "in the folder").unwrap();
     assert_eq!(minio.get_object("home", "x/new"), b"in the bucket");
@@ -290,7 +292,6 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
     let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
     let at = |path: &str| mount.directory.join(path);
     let closed = tree::bytes(3, 20 << 20);
-    promised("writable-mounts/process-crash");
     let mut last = None;
     for round in 0..3 {
         fs::write(at("closed"), &closed).unwrap();
@@ -317,8 +318,6 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         last = Some(pid);
 
         let since = Instant::now();
-        promised("writable-mounts/staged-loss");
-        promised("writable-mounts/reopen");
         assert!(LOST.contains(&errno(open.write_all_at(b"more", 4))));
         drop(open);
         fs::read(at("first")).unwrap();
@@ -333,7 +332,6 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         let size = home_size(kind, up.folder(), minio.as_ref(), &format!("open-{round}"));
         assert_eq!(size, (kind == HomeKind::Folder).then_some(10), "size of a file that was written but not closed");
         if kind == HomeKind::Bucket {
-            promised("writable-mounts/atomic-upload");
             let whole = home_size(kind, up.folder(), minio.as_ref(), "under-way");
             assert!(whole.is_none_or(|size| size == 30 << 20), "{whole:?}");
         }
@@ -351,16 +349,23 @@ fn home_size(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -
     read_from_backend(kind, folder, minio, path).map(|contents| contents.len())
 }
 
+// Promise: writable-mounts/process-crash
 #[test]
 fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {
     a_killed_process_costs_only_what_was_not_closed(HomeKind::Folder);
 }
 
+// Promise: writable-mounts/atomic-upload
+// Promise: writable-mounts/process-crash
+// Promise: writable-mounts/reopen
+// Promise: writable-mounts/staged-loss
 #[test]
 fn killed_mount_process_leaves_no_partial_objects() {
     a_killed_process_costs_only_what_was_not_closed(HomeKind::Bucket);
 }
 
+// Promise: writable-mounts/agent-crash
+// Promise: writable-mounts/atomic-upload
 #[test]
 fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     let minio = Minio::start();
@@ -371,7 +376,6 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     writable_dataset(&federation.api, HomeKind::Bucket, "ReadWriteMany", federation.folder(), Some(&minio));
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     let at = |path: &str| mount.directory.join(path);
-    promised("writable-mounts/agent-crash");
     let open = File::options().write(true).create_new(true).open(at("over")).unwrap();
     open.write_all_at(b"before", 0).unwrap();
     let pid = process(federation.folder(), None);
@@ -393,7 +397,6 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     assert_eq!(minio.get_object("home", "set/renamed"), b"half, done");
     assert!(!minio.keys("home").contains(&"set/over".to_owned()));
 
-    promised("writable-mounts/staging-limit");
     let block = vec![7; 1 << 20];
     let mut file = File::create(at("too-large")).unwrap();
     let failed = (0..200).find_map(|_| file.write_all(&block).err()).expect("the write should run out of space");
@@ -454,13 +457,13 @@ fn mount_that_cannot_start_backs_off_and_recovers() {
     mount.end(api);
 }
 
+// Promise: writable-mounts/writable-sources
 #[test]
 fn rejected_writable_mount_suggests_a_fix() {
     let mut federation = Federation::start(1, &["a"]);
     let api = federation.api.clone();
     writable_dataset(&api, HomeKind::Folder, "ReadWriteOnce", federation.folder(), None);
     let first = Mounted::by(&api, "set", "a", federation.folder().join("one"));
-    promised("writable-mounts/single-writer");
     let refused = |api: &Api, dataset: &str, member: &str, directory: &str| {
         let directory = federation.folder().join(directory);
         let shown = directory.to_str().unwrap().to_owned();
@@ -495,6 +498,7 @@ fn rejected_writable_mount_suggests_a_fix() {
     federation.member_arguments.clear();
 }
 
+// Promise: writable-mounts/locks
 #[test]
 fn locks_and_appends_hold_among_the_programs_of_one_mount() {
     for kind in [HomeKind::Folder, HomeKind::Bucket] {
@@ -529,6 +533,7 @@ fn nobody_may(directory: &Path, script: &str) -> bool {
     shell.uid(NOBODY).gid(NOBODY).output().unwrap().status.success()
 }
 
+// Promise: writable-mounts/permissions
 #[test]
 fn a_writable_mount_enforces_modes() {
     for kind in [HomeKind::Folder, HomeKind::Bucket] {
@@ -545,6 +550,7 @@ fn a_writable_mount_enforces_modes() {
     }
 }
 
+// Promise: writable-mounts/owner
 #[test]
 fn a_folder_takes_another_owner_only_in_a_read_only_mount() {
     let up = Up::start(1, &["a"]);
@@ -559,6 +565,8 @@ fn a_folder_takes_another_owner_only_in_a_read_only_mount() {
     mount.end(&up.api);
 }
 
+// Promise: writable-mounts/local-rename
+// Promise: writable-mounts/unsupported
 #[test]
 fn a_rename_in_a_folder_moves_the_file_itself_and_takes_only_utf_8_names() {
     let up = Up::start(1, &["a"]);
@@ -575,6 +583,8 @@ fn a_rename_in_a_folder_moves_the_file_itself_and_takes_only_utf_8_names() {
     mount.end(&up.api);
 }
 
+// Promise: writable-mounts/durable-close
+// Promise: writable-mounts/s3-rename
 #[test]
 fn a_write_that_the_bucket_refuses_fails_the_call_and_loses_no_file() {
     let minio = Minio::start();

@@ -86,6 +86,7 @@ impl Readers {
     }
 }
 
+// Promise: mounts/unmount
 #[test]
 fn mount_matches_its_source_and_unmount_cleans_up() {
     let up = Up::start(1, &["a"]);
@@ -127,6 +128,7 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
     wait_for_mount_processes_to_exit(up.folder());
 }
 
+// Promise: mounts/unmount
 #[test]
 fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
     let up = Up::start(1, &["a"]);
@@ -167,6 +169,7 @@ fn lookalike_names_stay_distinct_and_unsupported_entries_are_reported() {
     assert!(refused.contains("pipe"), "the error should name the unsupported entry: {refused}");
 }
 
+// Promise: mounts/source-changed
 #[test]
 fn a_source_that_is_changed_in_mid_read_is_an_error_and_never_two_versions() {
     let up = Up::start(1, &["a"]);
@@ -239,6 +242,7 @@ fn a_mount_in_the_foreground_ends_with_its_command() {
     assert!(!mount.is_mounted());
 }
 
+// Promise: mounts/mount-point
 #[test]
 fn failed_mount_reports_why_and_shadows_no_files() {
     let up = Up::start(1, &["a"]);
@@ -278,6 +282,7 @@ fn failed_mount_reports_why_and_shadows_no_files() {
     assert!(refused.contains("nothing is mounted"), "{refused}");
 }
 
+// Promise: mounts/process-crash
 #[test]
 fn readers_do_not_notice_when_the_mount_process_is_killed() {
     let minio = Minio::start();
@@ -305,6 +310,7 @@ fn readers_do_not_notice_when_the_mount_process_is_killed() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: mounts/source-outage
 #[test]
 fn readers_wait_for_an_agent_that_was_killed_and_its_successor_finds_the_mount() {
     let minio = Minio::start();
@@ -366,6 +372,7 @@ fn mount_process_that_reconnects_late_is_not_replaced() {
     federation.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: mounts/source-outage
 #[test]
 fn readers_wait_for_a_source_that_hangs() {
     let minio = Minio::start();
@@ -395,6 +402,7 @@ fn readers_wait_for_a_source_that_hangs() {
     up.api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: mounts/one-version
 #[test]
 fn new_version_appears_atomically_and_open_files_keep_the_old() {
     let up = Up::start(1, &["a"]);
@@ -434,9 +442,10 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
     api.fluvial(&["unmount", mount.directory.to_str().unwrap()]).unwrap();
 }
 
+// Promise: mounts/read-only
+// Promise: mounts/unchanged-files
 #[test]
 fn a_new_version_disturbs_no_reader_of_unchanged_files() {
-    fluvial_tests::promise::promised("mounts/unchanged-files");
     let up = Up::start(1, &["a"]);
     let (api, source) = (&up.api, up.folder().join("source"));
     fs::create_dir_all(source.join("train")).unwrap();
@@ -460,7 +469,6 @@ fn a_new_version_disturbs_no_reader_of_unchanged_files() {
     assert_eq!((inode("read"), inode("unread")), (before.2, before.3));
     assert_eq!(fs::read_link(&held).unwrap(), mount.directory.join("train"));
 
-    fluvial_tests::promise::promised("mounts/read-only");
     let remount = Command::new("mount").args(["-i", "-o", "remount,rw"]).arg(&mount.directory).status();
     assert!(remount.unwrap().success());
     assert_eq!(fs::write(held.join("read"), "other").unwrap_err().raw_os_error(), Some(nix::libc::EROFS));
@@ -468,6 +476,7 @@ fn a_new_version_disturbs_no_reader_of_unchanged_files() {
     mount.end(api);
 }
 
+// Promise: mounts/one-version
 #[test]
 fn listing_of_the_top_directory_continues_in_its_version() {
     let up = Up::start(1, &["a"]);
@@ -513,6 +522,7 @@ fn mount_of_a_shared_dataset_ends_with_that_dataset() {
     wait_for_mount_processes_to_exit(up.folder());
 }
 
+// Promise: mounts/process-crash
 #[test]
 fn mount_is_restored_after_both_process_and_agent_die() {
     let mut federation = Federation::start(1, &["m"]);

@@ -76,6 +76,8 @@ fn read_all(mounted: &[Mounted], files: &Files) {
     });
 }
 
+// Promise: clusters/cache-sharing
+// Promise: clusters/cache-status
 #[test]
 fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {
     let minio = Minio::start();
@@ -110,6 +112,7 @@ fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {
     }
 }
 
+// Promise: clusters/cache-sharing
 #[test]
 fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
     let minio = Minio::start();
@@ -151,6 +154,7 @@ fn an_owner_is_killed_in_mid_read_and_no_reader_notices() {
     }
 }
 
+// Promise: clusters/node-revocation
 #[test]
 fn duplicate_or_removed_nodes_are_rejected() {
     let mut federation = Federation::start(1, &[]);

@@ -49,6 +49,9 @@ fn bucket_notification_triggers_a_new_version() {
     assert!(!everything.contains(&text("token")), "the token was leaked");
 }
 
+// Promise: datasets/first-scan
+// Promise: datasets/notified-keys
+// Promise: sync/notified-passes
 #[test]
 fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
     let (up, source, target) = (Up::start(1, &["a"]), MemoryS3::start(), MemoryS3::start());
@@ -95,6 +98,8 @@ fn until_mirrored(up: &Up, path: &str) {
     wait_for(DEADLINE, path, || up.folder().join("disk").join(path).metadata());
 }
 
+// Promise: datasets/notifications
+// Promise: datasets/queues
 #[test]
 fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {
     let (moto, up) = (Moto::start(), Up::start(1, &["a"]));

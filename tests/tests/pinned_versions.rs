@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -62,9 +61,10 @@ fn assert_first_version(mount: &Mounted) {
     assert!(fs::read(mount.directory.join("large")).unwrap() == tree::bytes(1, LARGE));
 }
 
+// Promise: mounts/pinned
+// Promise: mounts/pinned-reads
 #[test]
 fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
-    promised("mounts/pinned-reads");
     let mut fleet = Federation::start(1, &["a"]);
     let source = dataset(&fleet.api, fleet.folder());
     let following = Mounted::new(&fleet.api, "set", fleet.folder().join("following"));
@@ -93,7 +93,6 @@ fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
     assert_eq!(api.get("dataset", "set").unwrap()["status"]["versions"][0]["inUse"], true);
     pinned.end(api);
     api.wait_until("dataset", "set", "/status/versions/0", |version| version["inUse"].is_null());
-    promised("mounts/pinned-refusals");
     let mount = format!("mount --detach REF {}", fleet.folder().join("refused").display());
     for command in [&mount, "placement create p --wait --dataset REF", "load REF --wait"] {
         for (reference, expected) in
@@ -106,9 +105,9 @@ fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
     following.end(api);
 }
 
+// Promise: mounts/shared-cache
 #[test]
 fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
-    promised("mounts/pinned");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = dataset(api, up.folder());
@@ -126,7 +125,6 @@ fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
 
     let loaded = run(api, "load set@1 --path changed --wait").unwrap();
     assert!(loaded.contains("Complete, 1 file"), "{loaded}");
-    promised("clusters/placed-version");
     let placed = run(api, "placement create old --dataset set@1 --wait").unwrap();
     assert!(placed.contains("Ready, 3.00MiB, 4 files"), "{placed}");
     fs::remove_dir_all(up.folder().join("safe")).unwrap();
@@ -138,6 +136,7 @@ fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
     pinned.end(api);
 }
 
+// Promise: mounts/pinned
 #[test]
 fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
     let (mut fleet, minio) = (Federation::start(1, &["a"]), Minio::start());
@@ -181,9 +180,10 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
     }
 }
 
+// Promise: clusters/links
+// Promise: clusters/on-demand
 #[test]
 fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
-    promised("clusters/links");
     let up = Up::start(1, &["a", "b"]);
     let (api, source) = (&up.api, up.folder().join("source"));
     write(&source, &["blobs/1", "blobs/2", "blobs/unused", "shared/3"], "12345");
@@ -201,7 +201,6 @@ fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
         symlink(target, source.join("snapshot").join(name)).unwrap();
     }
     api.path_dataset("set", &source);
-    promised("clusters/on-demand");
     run(api, "placement create a --dataset set --cluster a --on-demand --wait").unwrap();
     run(api, "placement create b --dataset set --cluster b --path /.fluvial-on-demand --wait").unwrap();
     for (cluster, path, bytes, fraction) in [("a", "latest/one", 5, 0.25), ("b", "latest", 15, 0.75)] {
@@ -216,9 +215,9 @@ fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
     assert!(typo.contains("dataset \"set\" has no \"/latest/on\""), "{typo}");
 }
 
+// Promise: mounts/unmount-after-writes
 #[test]
 fn unmount_returns_when_the_written_version_is_readable() {
-    promised("mounts/unmount-after-writes");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     writable_dataset(api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);

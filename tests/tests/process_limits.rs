@@ -5,7 +5,6 @@ use std::os::fd::AsRawFd as _;
 use std::process::Command;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Process};
-use fluvial_tests::promise::promised;
 use serde_json::{Value, json};
 
 /// A member `a` with the dataset `model`, laid out like a Hugging Face cache.
@@ -35,9 +34,10 @@ fn outcome(api: &Api, name: &str, sub_path: &str, limits: &Value, source: &str) 
     format!("{}: {}", status["phase"].as_str().unwrap(), status["message"].as_str().unwrap())
 }
 
+// Promise: processes/isolation
+// Promise: processes/warnings
 #[test]
 fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
-    promised("processes/warnings");
     let federation = start();
     let api = &federation.api;
     let limit = json!({ "memory": "64Mi" });
@@ -53,9 +53,9 @@ fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     }
 }
 
+// Promise: processes/needs-root
 #[test]
 fn a_job_fails_at_once_on_an_agent_that_cannot_mount() {
-    promised("processes/needs-root");
     let mut federation = start();
     federation.kill_member("a");
     let mut agent = Command::new("setpriv");

@@ -11,7 +11,6 @@ use fluvial_tests::disk::Disk;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, wait_for_mount_processes_to_exit, writable_dataset};
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -63,6 +62,11 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
     log.wait().unwrap();
 }
 
+// Promise: processes/isolation
+// Promise: processes/location
+// Promise: processes/logs
+// Promise: processes/timeout
+// Promise: scheduling/pause-process
 #[test]
 fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     let up = Up::start(1, &["far", "near"]);
@@ -124,6 +128,7 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     until_gone("sleep 1000.51");
 }
 
+// Promise: security/private-cache
 #[test]
 fn process_writes_are_in_the_dataset_on_completion() {
     // Processes run as `nobody`, so a folder's ownership matters. Buckets have no owners.
@@ -156,6 +161,11 @@ fn process_writes_are_in_the_dataset_on_completion() {
     assert_eq!(mode & 0o777, 0o700, "other accounts must not reach the mounts of jobs");
 }
 
+// Promise: processes/host-user
+// Promise: processes/isolation
+// Promise: processes/restarts
+// Promise: processes/retries
+// Promise: processes/unused-disks
 #[test]
 fn a_process_outlives_its_agent_and_is_never_run_twice() {
     let mut federation = Federation::start(1, &["m"]);
@@ -177,7 +187,6 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
 
     let disk = Disk::new(federation.folder().join("image"), federation.folder().join("disk"), 16);
     begin(&federation.api, "lost", &[], "echo begun; sleep 1000.53");
-    promised("processes/unused-disks");
     disk.start_again();
     // As if the machine had gone down.
     federation.kill_member("m");
@@ -194,6 +203,7 @@ fn a_process_outlives_its_agent_and_is_never_run_twice() {
     assert!(known.to_string().contains("Failed"), "{known}");
 }
 
+// Promise: processes/retries
 #[test]
 fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
     let mut up = Up::start(1, &["m"]);

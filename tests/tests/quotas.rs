@@ -40,6 +40,9 @@ fn until(api: &Api, (kind, name): (&str, &str), field: &str, expected: impl Into
 
 const QUOTA: (&str, &str) = ("quota", "q");
 
+// Promise: limits/checked-first
+// Promise: limits/priority
+// Promise: limits/reserved
 #[test]
 fn copies_and_restores_stay_within_the_quota() {
     let up = Up::start(1, &["a"]);
@@ -95,6 +98,7 @@ fn copies_and_restores_stay_within_the_quota() {
     until(api, QUOTA, "storageBytes", 16 * FILE);
 }
 
+// Promise: limits/cached
 #[test]
 fn caches_stay_within_the_quota() {
     let up = Up::start(1, &["a"]);

@@ -287,6 +287,7 @@ fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     assert!(run("dataset ls set@v2").unwrap_err().contains("no version \"v2\""));
 }
 
+// Promise: security/revocation
 #[test]
 fn a_removed_cluster_serves_no_more_reads() {
     let mut federation = Federation::start(1, &[]);

@@ -8,7 +8,6 @@ use fluvial_member_agent::network::join::{Registration, register};
 use fluvial_model::causes::chain;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::issuer::{Issuer, unix_now};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
@@ -30,10 +29,10 @@ fn assert_refused(outcome: Result<String, String>, reason: &str) {
     assert!(error.contains(reason), "{error}");
 }
 
+// Promise: security/one-name
+// Promise: security/reusable-token
 #[test]
 fn a_reusable_token_admits_clusters_within_its_limits() {
-    promised("security/reusable-token");
-    promised("security/one-name");
     let mut fleet = Federation::start(1, &["edge-old"]);
     let api = fleet.api.clone();
     let limits = "--reusable --names edge-*,gpus --label tier=edge --max-clusters 4 --approve edge-*";
@@ -98,9 +97,10 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
     assert_refused(api.fluvial(&["token", "create", "--reusable", "--names", "Edge_*"]), "policy.names");
 }
 
+// Promise: security/cluster-issuer
+// Promise: security/one-name
 #[test]
 fn a_service_account_token_proves_its_cluster() {
-    promised("security/cluster-issuer");
     let fleet = Federation::start(1, &[]);
     let issuer = Issuer::start(&fleet.folder().join("issuer"));
     issuer.make_key("unpublished");

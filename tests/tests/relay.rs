@@ -14,7 +14,6 @@ use std::process::Command;
 
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -56,6 +55,7 @@ fn same(federation: &Federation, source: &Path) {
     assert_eq!(tree::difference(source, &folder(&federation.api.home("tree", "there"))), "");
 }
 
+// Promise: migrations/relay
 #[test]
 fn relayed_copy_resumes_after_either_agent_is_killed() {
     let mut federation = Federation::start(1, &[]);
@@ -129,9 +129,9 @@ fn unreachable_source_agent_dials_out_and_cancel_cleans_up() {
     same(&federation, &source);
 }
 
+// Promise: routes/switch
 #[test]
 fn relay_without_a_listener_or_a_relaying_hub_has_no_route_and_suggests_listen() {
-    promised("routes/switch");
     let mut federation = Federation::start_with(1, &[], &["--relay-limit=off"]);
     two_disks(&mut federation, &[]);
     let api = federation.api.clone();

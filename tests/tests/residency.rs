@@ -5,7 +5,6 @@ use std::process::Command;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::wait::wait_for;
 
@@ -26,6 +25,9 @@ fn has(folder: &Path, text: &str) -> bool {
     Command::new("grep").args(["-rqaF", "-e", text]).arg(folder).status().unwrap().success()
 }
 
+// Promise: grants/choices
+// Promise: grants/narrowed
+// Promise: grants/removal
 #[test]
 fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     const CACHES: &str = "select cluster || ' ' || phase from cache_locations order by 1";
@@ -60,7 +62,6 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     minio.put_object("raw", "d/salaries.csv", b"marker-of-the-region");
     wait_for(DEADLINE, "the role", || user.fluvial(&["dataset", "list"]));
 
-    promised("grants/choices");
     user.fluvial_with(&["dataset", "create", "d", "--mount", "s3://raw/d", "--wait"], &s3_options(&minio)).unwrap();
     assert_eq!(run(user, "dataset cat d:salaries.csv").trim(), "marker-of-the-region");
     run(user, "placement create everywhere --dataset d");
@@ -73,7 +74,6 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     until_rows(user, "select state from homes", &["Ready"]);
     until_rows(user, OUTSIDE, &[]);
 
-    promised("grants/narrowed");
     label("storage/disk", "region=us");
     label("cluster/paris", "region-");
     until_rows(user, CACHES, &["berlin Ready"]);
@@ -87,7 +87,6 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     wait_for(2 * DEADLINE, "the next pass", || folder.join("disk/d/later.csv").metadata());
     until_rows(user, OUTSIDE, &[]);
 
-    promised("grants/removal");
     label("storage/disk", "region=us");
     label("cluster/paris", "region-");
     until_rows(user, PAUSED, &["follower"]);

@@ -47,6 +47,7 @@ fn rows(api: &Api, sql: &str) -> Vec<Value> {
     serde_json::from_str(&api.fluvial(&["query", sql, "-o", "json"]).unwrap()).unwrap()
 }
 
+// Promise: security/no-escalation
 #[test]
 fn users_are_limited_to_their_roles() {
     let up = Up::start(3, &["a"]);
@@ -214,6 +215,7 @@ fn revocation_denies_new_requests_and_ends_open_watches() {
     });
 }
 
+// Promise: datasets/own-versions
 #[test]
 fn a_root_opens_only_versions_of_its_own_dataset() {
     let up = Up::start(1, &["a"]);
@@ -261,6 +263,7 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
     assert!(error.contains("has no version"), "{error}");
 }
 
+// Promise: backups/whose-snapshots
 #[test]
 fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() {
     let up = Up::start(1, &["a"]);
@@ -291,6 +294,8 @@ fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() 
     restore(&ann, &format!("{by_id} --from default/d")).unwrap();
 }
 
+// Promise: ownership/adopted-claims
+// Promise: ownership/rights
 #[test]
 fn an_adoption_needs_the_rights_to_the_storage_and_to_each_dataset() {
     let up = Up::start(1, &["a"]);

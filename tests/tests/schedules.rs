@@ -40,6 +40,7 @@ fn complete(api: &Api, of: &str, count: usize) -> Vec<String> {
     })
 }
 
+// Promise: scheduling/exactly-once
 #[test]
 fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     let mut federation = Federation::start(3, &["m"]);
@@ -124,6 +125,7 @@ fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     api.wait_until("dataload", "listener", "/status/lastScheduleTime", Value::is_string);
 }
 
+// Promise: scheduling/cron-syntax
 #[test]
 fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     let up = Up::start(1, &["m"]);
@@ -167,6 +169,7 @@ fn operation_ended_trigger_runs_once_per_completion_until_stopped() {
     }
 }
 
+// Promise: scheduling/event-delivery
 #[test]
 fn redelivered_cloud_event_triggers_one_run() {
     let up = Up::start(1, &["m"]);

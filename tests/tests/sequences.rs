@@ -1,7 +1,6 @@
 //! Seeded sequences of commands that look for lost data (`tests/sequences`), against the program that was just built.
 
 use fluvial_tests::bed::{repo_root, script};
-use fluvial_tests::promise::promised;
 
 /// Regression seeds: each fails in a different way with the program of commit 8ffc5f30.
 const SEEDS: [&str; 10] = ["27", "4", "10", "15", "33", "46", "86", "100", "305", "4864"];
@@ -23,9 +22,9 @@ fn no_sequence_of_commands_loses_data() {
     assert!(status.success(), "sequences: {status}");
 }
 
+// Promise: ownership/restore-points
 #[test]
 fn restore_points_hold_after_a_second_mishap() {
-    promised("ownership/restore-points");
     let cases = std::fs::read_dir(repo_root().join("tests/sequences/cases")).unwrap();
     let status = script("python3", &["minio"])
         .args(["-B", "-m", "sequences", "--jobs=3", "--shrink=0"])

@@ -10,7 +10,6 @@ use std::time::Instant;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
 use fluvial_tests::mount::signal;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use http::request::Parts;
@@ -179,10 +178,11 @@ impl Bed {
     }
 }
 
+// Promise: migrations/all-nodes
+// Promise: migrations/node-loss
+// Promise: migrations/node-secrets
 #[test]
 fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
-    promised("migrations/all-nodes");
-    promised("migrations/node-loss");
     let mut bed = Bed::start(&["n1", "n2"], [1000; 300].into_iter().chain([(64 << 20) + 1]));
     bed.gate().holds_parts = true;
     // With 64 files under way, the large one is not begun before all nodes are there.
@@ -219,10 +219,10 @@ fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
     }
 }
 
+// Promise: migrations/late-writes
+// Promise: migrations/left-out
 #[test]
 fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
-    promised("migrations/late-writes");
-    promised("migrations/left-out");
     let mut bed = Bed::start(&["n1", STRANGER], [MEDIUM; 300].into_iter());
     bed.run("sync set --to far --name copy");
     bed.until_logged("member-a", &["left out of a copy", STRANGER, "denied"]);
@@ -248,10 +248,10 @@ fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     bed.assert_mirrored();
 }
 
+// Promise: migrations/node-limits
 #[test]
 fn a_link_limits_all_nodes_together_and_cancelling_stops_them() {
     const FILES_PER_SECOND: usize = 8;
-    promised("migrations/node-limits");
     let bed = Bed::start(&["n1", "n2"], [MEDIUM; 600].into_iter());
     let spec = json!({ "from": "*", "to": "*", "bandwidthBytesPerSecond": FILES_PER_SECOND * MEDIUM });
     let link = json!({ "apiVersion": "fluvial.io/v1alpha1", "kind": "Link", "metadata": {"name": "l"}, "spec": spec });
@@ -281,9 +281,9 @@ fn a_link_limits_all_nodes_together_and_cancelling_stops_them() {
     assert_eq!(bed.target.count_objects_and_uploads("target"), (0, 0));
 }
 
+// Promise: migrations/node-limits
 #[test]
 fn parallelism_bounds_all_nodes_together_and_pausing_stops_them() {
-    promised("migrations/node-limits");
     let bed = Bed::start(&["n1"], [MEDIUM; 260].into_iter());
     bed.run("sync set --to far --name copy --parallelism 1");
     bed.until_copying_on(2);

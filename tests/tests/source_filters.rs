@@ -6,7 +6,6 @@ use std::path::Path;
 
 use fluvial_tests::federation::{Api, Federation, Up};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 
 fn write(root: &Path, files: &[&str]) {
@@ -25,9 +24,11 @@ fn run(api: &Api, code: i32, line: &str) -> String {
     text
 }
 
+// Promise: datasets/filters
+// Promise: datasets/follow-links
+// Promise: datasets/nested-sources
 #[test]
 fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
-    ["datasets/filters", "datasets/follow-links", "datasets/nested-sources"].into_iter().for_each(promised);
     let mut federation = Federation::start(1, &["b"]);
     let (api, folder) = (&federation.api.clone(), federation.folder().join("allowed"));
     let top = folder.to_str().unwrap();
@@ -72,9 +73,12 @@ fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
     scan_fails("allowed host directory");
 }
 
+// Promise: datasets/diff
+// Promise: datasets/filters-read-only
+// Promise: datasets/folder-options
+// Promise: datasets/patterns
 #[test]
 fn mistakes_are_named_and_diff_says_what_it_compared() {
-    ["datasets/patterns", "datasets/folder-options", "datasets/filters-read-only"].into_iter().for_each(promised);
     let up = Up::start(1, &["a"]);
     let (api, top) = (&up.api, up.folder().display());
     write(up.folder(), &["source/a", "source/b.tmp"]);

@@ -66,6 +66,9 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
     source
 }
 
+// Promise: sync/max-delete
+// Promise: sync/path
+// Promise: sync/source-gone
 #[test]
 fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     let up = Up::start(1, &["a"]);
@@ -100,6 +103,9 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     assert_eq!(fs::read_dir(&mirror).unwrap().map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>(), ["theirs"]);
 }
 
+// Promise: migrations/already-present
+// Promise: migrations/old-copies
+// Promise: sync/repair
 #[test]
 fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     let up = Up::start(1, &["a"]);
@@ -125,6 +131,10 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     run(api, "migrate d --to one --wait --max-delete 9", 0, "is being removed");
 }
 
+// Promise: migrations/cleanup
+// Promise: migrations/dry-run
+// Promise: migrations/report
+// Promise: sync/states
 #[test]
 fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());
@@ -155,6 +165,7 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     assert_eq!(minio.keys("data").len(), 22);
 }
 
+// Promise: migrations/report
 #[test]
 fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     let up = Up::start(1, &["a"]);
@@ -175,6 +186,8 @@ fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     }
 }
 
+// Promise: sync/repair
+// Promise: sync/verify
 #[test]
 fn verify_names_damage_and_repairs_copies_from_each_other() {
     let up = Up::start(1, &["a"]);
@@ -208,6 +221,11 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
     [&home, &mirror].into_iter().for_each(|copy| until_file(&copy.join("3"), "file 3"));
 }
 
+// Promise: sync/follow
+// Promise: sync/in-status
+// Promise: sync/lag
+// Promise: sync/undo
+// Promise: sync/watched-folders
 #[test]
 fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
     let up = Up::start(1, &["a"]);
@@ -252,6 +270,7 @@ fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mou
     mounted.end(api);
 }
 
+// Promise: limits/budget
 #[test]
 fn sync_and_repair_work_over_a_relay() {
     let mut federation = Federation::start(1, &[]);

@@ -19,6 +19,8 @@ fn tables_in_buckets_are_whole_under_a_follower() {
     read_tables_in("buckets");
 }
 
+// Promise: tables/commit-times
+// Promise: tables/old-place-search
 #[test]
 fn cutovers_relocate_or_name_what_readers_would_miss() {
     let mut python = script(bed_bin("python-tables"), &["minio"]);

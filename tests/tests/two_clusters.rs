@@ -48,6 +48,14 @@ fn chosen_steps() -> Vec<Step> {
     names.split(',').map(find).collect()
 }
 
+// Promise: clusters/relays-only-read
+// Promise: kubernetes/claim-consent
+// Promise: kubernetes/claim-restarts
+// Promise: kubernetes/claim-targets
+// Promise: kubernetes/exporter-as-root
+// Promise: kubernetes/exporter-gives-way
+// Promise: kubernetes/operations-wait
+// Promise: kubernetes/secrets
 #[test]
 fn a_teams_datasets_in_one_cluster_are_usable_in_the_other() {
     let steps = chosen_steps();

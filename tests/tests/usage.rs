@@ -7,7 +7,6 @@ use fluvial_proto::csi::{NodeStageVolumeRequest, NodeUnstageVolumeRequest, Volum
 use fluvial_tests::clock::Clock;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -49,9 +48,10 @@ fn until_read(api: &Api, dataset: &str, opens: usize, bytes: usize) {
     until_rows(api, &sql, &json!([{ "opens": opens, "bytes": bytes }]));
 }
 
+// Promise: clusters/deletion
+// Promise: clusters/reads
 #[test]
 fn every_way_of_reading_counts_and_copies_do_not() {
-    promised("clusters/reads");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     dataset(api, "set", "");
@@ -83,7 +83,6 @@ fn every_way_of_reading_counts_and_copies_do_not() {
     until_read(api, "set", 15, 4 * SIZE + 107);
     until_read(api, "writable", 1, SIZE);
 
-    promised("clusters/deletion");
     run(api, "dataset cat writable file");
     run(api, "dataset delete writable");
     dataset(api, "writable", "");
@@ -92,10 +91,10 @@ fn every_way_of_reading_counts_and_copies_do_not() {
     until_read(api, "writable", 1, SIZE);
 }
 
+// Promise: clusters/clocks
+// Promise: clusters/once
 #[test]
 fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
-    promised("clusters/once");
-    promised("clusters/clocks");
     let mut federation = Federation::start(1, &[]);
     let (api, clock) = (&federation.api.clone(), Clock::new(federation.folder(), "agents"));
     federation.agent_environment = clock.environment();
@@ -132,9 +131,10 @@ fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
     node.end(api);
 }
 
+// Promise: clusters/readers
+// Promise: clusters/rights
 #[test]
 fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
-    promised("clusters/readers");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     dataset(api, "shared", "--label tier=hot");
@@ -166,7 +166,6 @@ fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
     let readers = "select reader, opens from readers order by opens";
     until_rows(api, readers, &json!([{ "reader": "admin", "opens": 1 }, { "reader": "ann", "opens": 3 }]));
 
-    promised("clusters/rights");
     assert_eq!(ann.query("select distinct dataset from usage").unwrap(), json!([{ "dataset": "shared" }]));
     assert_eq!(ann.query(readers).unwrap(), json!([]));
     assert_eq!(eve.query("select * from usage").unwrap(), json!([]));
@@ -174,9 +173,9 @@ fn a_share_is_listed_and_its_readers_are_recorded_on_request() {
     until_rows(api, readers, &json!([]));
 }
 
+// Promise: clusters/expiry
 #[test]
 fn a_placement_stays_expired_until_its_spec_changes() {
-    promised("clusters/expiry");
     let federation = Federation::start(1, &["a"]);
     let api = &federation.api;
     dataset(api, "set", "");
@@ -206,9 +205,9 @@ fn a_placement_stays_expired_until_its_spec_changes() {
     until_rows(api, "select cached_bytes n from cache_locations", &json!([{ "n": SIZE }]));
 }
 
+// Promise: clusters/idle
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unused_placement_expires_when_idle() {
-    promised("clusters/idle");
     let mut federation = Federation::start(1, &[]);
     let (api, folder) = (&federation.api.clone(), federation.folder().to_owned());
     federation.member_arguments = vec![format!("--csi-endpoint=unix://{}", folder.join("csi.sock").display())];

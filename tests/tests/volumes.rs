@@ -19,7 +19,6 @@ use fluvial_tests::bed::bed_bin;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, kill, mount_processes, wait_for_mount_processes_to_exit, writable_dataset};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use hyper_util::rt::TokioIo;
@@ -96,6 +95,7 @@ pub(crate) async fn driver(socket: PathBuf) -> NodeClient<Channel> {
     NodeClient::new(channel)
 }
 
+// Promise: kubernetes/readers-keep-data
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_outlives_its_mount_process_and_its_placement() {
     let contents = tree::bytes(1, 5 << 20);
@@ -174,6 +174,9 @@ fn as_nobody(script: &str) -> String {
     text(&output.stdout)
 }
 
+// Promise: kubernetes/writable
+// Promise: writable-mounts/reopen
+// Promise: writable-mounts/source-update
 #[tokio::test(flavor = "multi_thread")]
 async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     let minio = Minio::start();
@@ -214,7 +217,6 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     as_nobody(&format!("mkdir {writer}/run && echo one > {writer}/run/result"));
     assert_eq!(minio.get_object("home", "set/run/result"), b"one\n");
     assert_eq!(as_nobody(&format!("cat {other}/run/result {reader}/first")), "one\nfirst");
-    promised("writable-mounts/rescan");
     wait_for(DEADLINE, "the new version to include the writes", || {
         fs::read_to_string(format!("{reader}/run/result")).map_err(|error| error.to_string())
     });
@@ -226,7 +228,6 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     as_nobody(&format!("echo two > {writer}/run/result && cat {reader}/first"));
     assert_eq!(minio.get_object("home", "set/run/result"), b"two\n");
 
-    promised("writable-mounts/source-update");
     minio.put_object("home", "elsewhere/first", b"moved");
     let moved = r#"[{"op":"replace","path":"/spec/mounts/0/mountPoint","value":"s3://home/elsewhere"}]"#;
     api.kubectl(&["patch", "dataset", "set", "--type=json", "--patch", moved]).unwrap();
@@ -247,6 +248,7 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
     wait_for_mount_processes_to_exit(federation.folder());
 }
 
+// Promise: kubernetes/load-first
 #[tokio::test(flavor = "multi_thread")]
 async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     let (federation, socket) = start(b"x");

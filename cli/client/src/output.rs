@@ -222,12 +222,14 @@ mod tests {
         assert_eq!(serde_yaml_ng::from_str::<Value>(&text).unwrap(), value);
     }
 
+    // Promise: security/terminals
     #[test]
     fn control_characters_do_not_reach_the_terminal() {
         assert_eq!(plain("a\nb\u{1b}[2Jü"), "a\\nb\\u{1b}[2Jü");
         assert_eq!(cell(&json!({ "a": 1 })), "{\"a\":1}");
     }
 
+    // Promise: security/terminals
     #[test]
     fn escaped_json_and_yaml_keep_their_values() {
         let value = json!({ "k\u{202e}": ["a\u{202e}b", "two\nlines\u{2066}\n", "\u{1b}\u{9b}\u{7f}\r\u{2028}"] });

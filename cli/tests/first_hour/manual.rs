@@ -14,7 +14,6 @@ use fluvial_tests::bed::{bed_bin, free_port, repo_root};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::issuer::{Issuer, unix_now};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -116,24 +115,24 @@ fn the_readme_moves_a_dataset_caches_it_in_a_new_cluster_and_asks_the_catalog() 
     run_with_buckets(format!("{moving}{registering}{{\n{asking}}} > answers\n{checks}"));
 }
 
+// Promise: inspections/nothing-stored
+// Promise: locations/checked-first
+// Promise: locations/registered
 #[test]
 fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
-    promised("locations/registered");
-    promised("locations/checked-first");
-    promised("locations/dry-run");
     run_with_buckets(read("cli/tests/first_hour/locations.sh"));
 }
 
+// Promise: locations/interrupt
+// Promise: locations/named-objects
+// Promise: locations/new-keys
+// Promise: locations/other-work
+// Promise: locations/own-options
+// Promise: locations/second-source
+// Promise: locations/single-file
+// Promise: locations/way-back
 #[test]
 fn commands_on_the_same_places_do_not_overrule_each_other() {
-    promised("locations/own-options");
-    promised("locations/new-keys");
-    promised("locations/named-objects");
-    promised("locations/way-back");
-    promised("locations/second-source");
-    promised("locations/other-work");
-    promised("locations/single-file");
-    promised("locations/interrupt");
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
 }
 
@@ -167,26 +166,26 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
     run_with_buckets(format!("EARLIER={}\n{script}", shell_words::quote(&earlier)));
 }
 
+// Promise: inspections/comparison
+// Promise: inspections/listing
+// Promise: inspections/nothing-stored
+// Promise: inspections/one-location
+// Promise: inspections/same-plan
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
-    promised("inspections/same-plan");
-    promised("inspections/nothing-stored");
-    promised("inspections/listing");
-    promised("inspections/comparison");
-    promised("inspections/one-location");
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));
 }
 
+// Promise: local-fleet/dry-run
+// Promise: local-fleet/gone
+// Promise: local-fleet/inheritance
+// Promise: local-fleet/one-start
+// Promise: local-fleet/port
+// Promise: local-fleet/process-settings
+// Promise: local-fleet/resumes
+// Promise: local-fleet/unfinished
 #[test]
 fn a_fleet_that_a_command_starts_does_nothing_unasked() {
-    promised("local-fleet/one-start");
-    promised("local-fleet/inheritance");
-    promised("local-fleet/process-settings");
-    promised("local-fleet/port");
-    promised("local-fleet/resumes");
-    promised("local-fleet/unfinished");
-    promised("local-fleet/dry-run");
-    promised("local-fleet/gone");
     run(read("cli/tests/first_hour/local-fleet.sh"), &[]);
 }
 
@@ -290,6 +289,7 @@ fn the_training_guide_repeats_a_run_after_the_data_has_changed() {
     run(script.concat() + checks + &stop, &[]);
 }
 
+// Promise: grants/own-places
 #[test]
 fn a_granted_team_keeps_every_feature() {
     let page = "docs/guides/several-teams.md";

@@ -227,6 +227,7 @@ mod tests {
         state.trusted / MINUTE - real
     }
 
+    // Promise: hubs/clock-jump
     #[test]
     fn a_jump_is_trusted_only_as_far_as_it_has_lasted() {
         assert_eq!(trusted_after(&[(1, 4)]), 4);

@@ -179,6 +179,7 @@ mod tests {
         (result, tried.into_inner(), started.elapsed().as_secs())
     }
 
+    // Promise: mounts/failover
     #[tokio::test(start_paused = true)]
     async fn only_the_first_read_waits_for_a_dead_place() {
         let health = Default::default();
@@ -189,6 +190,7 @@ mod tests {
         assert_eq!(read(&health, [REFUSES, WORKS, REFUSES]).await, (Ok(1), vec![2, 0, 1], 0));
     }
 
+    // Promise: mounts/failback
     #[tokio::test(start_paused = true)]
     async fn a_dead_place_is_tried_again_after_growing_pauses() {
         let health = Default::default();

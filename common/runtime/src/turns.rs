@@ -146,6 +146,7 @@ mod tests {
         assert!(turns.state().tenants.is_empty());
     }
 
+    // Promise: hub-limits/query-turns
     #[test]
     fn busy_tenants_leave_headroom() {
         let turns = Turns::with_headroom(8);

@@ -364,6 +364,7 @@ mod tests {
         assert!(matches!(verify(BlockHash::of(&large).as_bytes(), &large), Err(BlockError::TooLarge { .. })));
     }
 
+    // Promise: hubs/manifest-limit
     #[tokio::test]
     async fn a_namespace_at_its_limit_leaves_room_for_the_others() {
         let directory = tempfile::tempdir().unwrap();
@@ -375,6 +376,7 @@ mod tests {
         put(3, "b").await.unwrap();
     }
 
+    // Promise: hubs/manifest-repair
     #[tokio::test]
     async fn a_damaged_block_is_missing_and_can_be_put_again() {
         let directory = tempfile::tempdir().unwrap();

@@ -21,6 +21,8 @@ async fn wrong_password_has_a_specific_error() {
     assert!(!bench.create().await, "the repository already exists");
 }
 
+// Promise: backups/check
+// Promise: backups/verified-restore
 #[tokio::test]
 async fn corrupt_pack_is_found_by_read_data_check() {
     let bench = Bench::new().await;
@@ -46,6 +48,7 @@ async fn corrupt_pack_is_found_by_read_data_check() {
     assert!(!missing.problems.is_empty());
 }
 
+// Promise: backups/locks
 #[tokio::test]
 async fn restic_locks_are_respected_and_stale_ones_removed() {
     let bench = Bench::new().await;
@@ -79,6 +82,7 @@ async fn restic_locks_are_respected_and_stale_ones_removed() {
     assert!(locks().is_empty());
 }
 
+// Promise: backups/locks
 #[tokio::test]
 async fn restic_respects_our_locks() {
     let bench = Bench::new().await;
@@ -113,6 +117,7 @@ async fn a_source_that_cannot_be_read_leaves_no_snapshot() {
     assert_eq!(bench.with_repository(|repository| repository.snapshots()).await.unwrap().1, 0);
 }
 
+// Promise: backups/atomic-snapshot
 #[tokio::test]
 async fn cancelled_backup_leaves_no_snapshot_or_lock_and_can_be_retried() {
     let bench = Bench::new().await;
@@ -149,6 +154,7 @@ async fn unexpectedly_empty_source_leaves_no_snapshot_and_no_listing() {
     assert_eq!(fs::read_dir(bench.blocks.directory().join("scratch")).unwrap().count(), 0);
 }
 
+// Promise: backups/safe-retention
 #[tokio::test]
 async fn retention_forgets_nothing_if_a_snapshot_that_stays_lacks_data() {
     let bench = Bench::new().await;

@@ -9,6 +9,7 @@ use fluvial_transfer::{Location, TransferError};
 
 use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
 
+// Promise: backups/restic
 #[tokio::test]
 async fn restic_lists_checks_and_restores_our_backup() {
     let bench = Bench::new().await;
@@ -72,6 +73,7 @@ async fn backup_is_restored_fully_or_partially() {
     assert!(!bench.path("missing").exists() && !bench.path("unknown").exists());
 }
 
+// Promise: backups/restic
 #[tokio::test]
 async fn restic_backup_is_restored() {
     let bench = Bench::new().await;
@@ -109,6 +111,7 @@ async fn restic_backup_is_restored() {
     restic(&theirs, "other", &["check", "--read-data"]).unwrap();
 }
 
+// Promise: backups/incremental
 #[tokio::test]
 async fn a_second_backup_reads_and_adds_only_what_changed() {
     let bench = Bench::new().await;
@@ -172,6 +175,7 @@ async fn manifest_detects_changes_with_same_size_and_mtime() {
     assert_eq!(snapshots.1, 2);
 }
 
+// Promise: backups/retention
 #[tokio::test]
 async fn prune_applies_retention_and_frees_space() {
     let bench = Bench::new().await;
@@ -215,6 +219,7 @@ async fn a_snapshot_of_a_relative_path_is_restored() {
     }
 }
 
+// Promise: backups/no-setuid
 #[tokio::test]
 async fn no_restore_gives_a_setuid_or_setgid_file() {
     let bench = Bench::new().await;

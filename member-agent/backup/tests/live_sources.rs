@@ -93,6 +93,7 @@ fn denied_if(is_denied: bool, path: &str) -> Result<(), TransferError> {
     }
 }
 
+// Promise: backups/source-in-use
 #[tokio::test]
 async fn files_that_change_are_saved_whole_or_reported() {
     let bench = bench_with("busy gone large-busy large-gone large-once once still").await;
@@ -126,6 +127,7 @@ async fn files_that_change_are_saved_whole_or_reported() {
     bench.restic(&["check", "--read-data"]).unwrap();
 }
 
+// Promise: backups/source-in-use
 #[tokio::test]
 async fn source_that_mostly_vanishes_leaves_no_snapshot() {
     let bench = bench_with("a b stays").await;
@@ -144,6 +146,8 @@ async fn source_that_mostly_vanishes_leaves_no_snapshot() {
     assert_eq!(bench.with_repository(|repository| repository.snapshots()).await.unwrap().1, 0);
 }
 
+// Promise: backups/atomic-snapshot
+// Promise: backups/incomplete-snapshot
 #[tokio::test]
 async fn bad_files_are_reported_and_the_next_backup_reads_only_them() {
     let bench = bench_with("fine large no-get no-head").await;
@@ -187,6 +191,7 @@ fn closed_directory_costs_nothing_of_the_rest() {
     runtime.block_on(runtime.spawn(test)).unwrap();
 }
 
+// Promise: backups/safe-retention
 #[tokio::test]
 async fn incomplete_snapshots_displace_neither_the_last_complete_one_nor_the_fullest() {
     let bench = bench_with("a b").await;
@@ -204,6 +209,7 @@ async fn incomplete_snapshots_displace_neither_the_last_complete_one_nor_the_ful
     assert_eq!(kept.iter().map(|snapshot| &snapshot.id).collect::<Vec<_>>(), [&ids[4], &ids[3], &ids[1]]);
 }
 
+// Promise: backups/incremental
 #[tokio::test]
 async fn file_rewritten_with_the_same_size_and_time_is_saved_again_once() {
     let bench = Bench::new().await;
@@ -217,6 +223,7 @@ async fn file_rewritten_with_the_same_size_and_time_is_saved_again_once() {
     assert_eq!(fs::read(bench.path("restored/f")).unwrap(), b"two");
 }
 
+// Promise: backups/source-first
 #[tokio::test]
 async fn mirror_is_saved_as_its_version_describes_it() {
     let bench = bench_with("a b").await;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::support::Bench;
 
+// Promise: backups/earlier-namespaces
 #[tokio::test(flavor = "multi_thread")]
 async fn a_namespace_neither_restores_nor_displaces_the_snapshots_of_an_earlier_one() {
     let bench = Bench::new().await;

@@ -89,6 +89,7 @@ fn bytewise(pattern: &str) -> String {
 mod tests {
     use super::*;
 
+    // Promise: tables/old-place-search
     #[test]
     fn the_old_place_is_found_in_its_usual_spellings_and_no_other_is() {
         let places = [Place::Bucket { name: "old", path: "/my läke" }, Place::Bucket { name: "all", path: "" }];

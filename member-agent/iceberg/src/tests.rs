@@ -141,6 +141,7 @@ fn table(codec: &str) -> Tree {
     tree
 }
 
+// Promise: tables/relocation
 #[test]
 fn paths_sizes_and_bounds_are_those_of_the_new_files() {
     for codec in ["null", "deflate", "snappy", "zstandard"] {
@@ -177,6 +178,8 @@ fn paths_sizes_and_bounds_are_those_of_the_new_files() {
     }
 }
 
+// Promise: tables/relocation
+// Promise: tables/repeatable
 #[test]
 fn a_run_that_is_killed_at_any_write_can_be_repeated() {
     let (start, mut compressed) = (table("deflate"), flate2::write::GzEncoder::new(Vec::new(), Default::default()));
@@ -207,6 +210,7 @@ fn later_commits_at_either_place_are_not_lost() {
     assert_eq!(tree.relocate().unwrap(), ["00003-d 00005-d"]);
 }
 
+// Promise: tables/current-file
 #[test]
 fn each_file_that_may_be_current_is_relocated() {
     for (other, changes, expected) in [
@@ -241,6 +245,7 @@ fn what_cannot_be_relocated_is_named() {
     });
 }
 
+// Promise: tables/old-place
 #[test]
 fn the_old_place_is_known_in_every_spelling() {
     for (old, directory, uri, expected) in [
@@ -273,6 +278,7 @@ fn absolute_paths_in_a_delta_log_are_found() {
     }
 }
 
+// Promise: tables/commit-times
 #[test]
 fn a_delta_log_shows_a_catalog_and_whether_commits_have_times() {
     let check = |action: Json| {

@@ -259,6 +259,7 @@ mod tests {
         assert!(!should_interrupt(std::process::id(), true, true));
     }
 
+    // Promise: mounts/handled-signals
     #[test]
     fn handled_signals_interrupt_system_calls_but_not_page_faults() {
         for (signal, with_agent, without_agent) in [

@@ -182,6 +182,7 @@ mod tests {
     use super::*;
     use crate::webhook::sidecar::Sidecar;
 
+    // Promise: kubernetes/pvc-sources
     #[test]
     fn exporter_pod_mounts_the_datasets_claims_unprivileged() {
         let mount = |point: &str| Mount { mount_point: point.to_owned(), ..Mount::default() };

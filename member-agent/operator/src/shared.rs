@@ -344,6 +344,7 @@ mod tests {
         }
     }
 
+    // Promise: kubernetes/references
     #[test]
     fn cross_namespace_reference_needs_sharing_and_hides_existence() {
         let mut source = dataset("b", "set", &["s3://bucket/"]);

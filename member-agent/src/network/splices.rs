@@ -58,6 +58,7 @@ impl Splices {
 mod tests {
     use super::*;
 
+    // Promise: migrations/relay
     #[test]
     fn a_ticket_is_taken_only_for_the_assigned_reader_and_operation() {
         let splices = Splices::default();

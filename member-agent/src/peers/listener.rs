@@ -317,6 +317,7 @@ pub(crate) async fn dial_for_reader(
 mod tests {
     use super::*;
 
+    // Promise: migrations/node-secrets
     #[test]
     fn each_service_allows_only_its_own_callers() {
         let cluster = |name: &str| Some(Identity::Cluster { name: name.to_owned() });

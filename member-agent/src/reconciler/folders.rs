@@ -105,6 +105,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: kubernetes/host-paths
     #[test]
     fn paths_outside_the_allowed_folder_are_rejected() {
         let bed = tempfile::tempdir().unwrap();

@@ -175,6 +175,7 @@ mod tests {
     use fluvial_model::kinds::SecretKeySelector;
     use fluvial_model::uri::Uri;
 
+    // Promise: grants/granted
     #[test]
     fn a_path_from_a_secret_must_be_granted_and_is_not_shown() {
         let mut endpoint = Endpoint::new(Uri::parse("s3://bucket").unwrap());

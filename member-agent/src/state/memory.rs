@@ -74,6 +74,7 @@ mod tests {
     use super::*;
     use fluvial_transfer::copy::DEFAULT_PART_SIZE;
 
+    // Promise: clusters/memory-limit
     #[test]
     fn budgets_fit_the_limit_and_each_allows_one_request() {
         for limit in [MemoryLimit::MIN, MemoryLimit::MIN + 1, 250 * MIB, 640 * MIB, 3 << 30, 1 << 40] {

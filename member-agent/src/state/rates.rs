@@ -87,6 +87,7 @@ mod tests {
         v1::Rates { lease_ms, rates: rates.iter().map(rate).collect() }
     }
 
+    // Promise: limits/lease
     #[tokio::test(start_paused = true)]
     async fn expired_lease_reduces_rate_until_renewed() {
         let rates = Rates::default();

@@ -39,6 +39,7 @@ fn leave_out(wanted: &'static str) -> Act {
     Act::EditAnswer(Box::new(move |line| (!line.to_ascii_lowercase().starts_with(wanted)).then(|| line.to_owned())))
 }
 
+// Promise: migrations/checksums
 #[tokio::test(flavor = "multi_thread")]
 async fn verified_uploads_skip_read_back_unless_requested() {
     let minio = Minio::start();
@@ -65,6 +66,7 @@ async fn unconfirmed_uploads_are_read_back() {
     assert!((PARTS / 4..PARTS).contains(&reads), "{reads} reads");
 }
 
+// Promise: migrations/checksums
 #[tokio::test(flavor = "multi_thread")]
 async fn store_that_only_echoes_checksums_is_detected() {
     let minio = Minio::start();
@@ -128,6 +130,7 @@ async fn different_checksum_in_response_is_a_mismatch() {
     assert_eq!(path, "plain.txt");
 }
 
+// Promise: migrations/verified-copy
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupted_symlink_upload_is_detected() {
     let minio = Minio::start();

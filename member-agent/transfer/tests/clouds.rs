@@ -147,6 +147,7 @@ async fn failed_listing_is_an_error_not_a_truncated_tree() {
     }
 }
 
+// Promise: migrations/transient
 #[tokio::test(flavor = "multi_thread")]
 async fn every_request_type_is_retried() {
     // The OSS signature version is irrelevant here.

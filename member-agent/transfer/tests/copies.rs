@@ -78,6 +78,7 @@ async fn two_mounts_become_one_tree() {
     assert!(matches!(copy(job, bench.context()).await, Err(TransferError::MountConflict { .. })));
 }
 
+// Promise: migrations/export
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_target_is_rejected_and_preserved() {
     let minio = Minio::start();
@@ -112,6 +113,7 @@ async fn source_differing_from_its_manifest_is_rejected() {
     assert!(!bench.path("target").exists());
 }
 
+// Promise: datasets/directory-modes
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_modes_survive_a_bucket_and_the_manifest_decides_for_a_home() {
     let (minio, bench) = (Minio::start(), Bench::new());
@@ -136,6 +138,7 @@ async fn directory_modes_survive_a_bucket_and_the_manifest_decides_for_a_home() 
     assert_eq!((next.root, modes_of("next")), (there.root, modes));
 }
 
+// Promise: migrations/incremental
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_copy_of_a_series_reads_only_what_changed() {
     const LARGE: u64 = 9 << 20;

@@ -29,6 +29,7 @@ fn path(text: &str) -> RelativePath {
     RelativePath::parse(text).unwrap()
 }
 
+// Promise: datasets/skip-unsupported
 #[test]
 fn unreadable_lost_and_found_is_left_out_but_other_directories_are_not() {
     let bench = Bench::new();
@@ -80,6 +81,7 @@ async fn entry_replaced_by_another_type_has_changed() {
     }
 }
 
+// Promise: migrations/exact-metadata
 #[tokio::test(flavor = "multi_thread")]
 async fn file_system_that_rounds_times_fails_the_first_file_and_says_so() {
     let bench = Bench::new();
@@ -137,6 +139,7 @@ async fn discarded_copy_of_an_empty_tree_leaves_no_directory() {
     assert!(!bench.path("target").exists());
 }
 
+// Promise: sync/failed-files
 #[test]
 fn a_closed_directory_is_reported_and_its_mirror_is_kept_until_it_opens_again() {
     let bench = Bench::new();

@@ -42,6 +42,7 @@ fn open(location: &Location) -> Vec<OpenMount> {
     vec![OpenMount { path: RelativePath::root(), backend: location.open().unwrap() }]
 }
 
+// Promise: migrations/verified-copy
 #[tokio::test(flavor = "multi_thread")]
 async fn target_corruption_is_detected_and_recopied() {
     for damaged in ["plain.txt", "large/odd"] {
@@ -123,6 +124,7 @@ async fn late_part_from_abandoned_run_retries_the_file() {
     assert_same(&bench.path("source"), &bench.path("back"));
 }
 
+// Promise: migrations/verified-copy
 #[tokio::test(flavor = "multi_thread")]
 async fn unexpected_file_in_target_fails_verification() {
     let bench = Bench::new();
@@ -139,6 +141,7 @@ async fn unexpected_file_in_target_fails_verification() {
     assert_same(&bench.path("source"), &bench.path("target"));
 }
 
+// Promise: migrations/source-changed
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_file_is_copied_whole_and_a_new_one_is_left_to_the_next_pass() {
     let bench = Bench::new();
@@ -184,6 +187,7 @@ async fn constantly_changing_source_fails_naming_the_path() {
     discard("1", &permit(&target).await, &bench.journal()).await.unwrap();
 }
 
+// Promise: migrations/source-changed
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_never_stops_growing_is_copied_if_it_is_only_appended_to() {
     use std::os::unix::fs::FileExt as _;
@@ -212,6 +216,7 @@ async fn a_file_that_never_stops_growing_is_copied_if_it_is_only_appended_to() {
     }
 }
 
+// Promise: migrations/source-changed
 #[tokio::test(flavor = "multi_thread")]
 async fn files_may_vanish_during_a_copy_but_not_most_of_them() {
     for (vanishing, fails) in [(2, false), (6, true)] {
@@ -260,6 +265,7 @@ async fn full_target_is_reported_and_copy_resumes_with_space() {
     assert!(matches!(read_only, Err(TransferError::ReadOnly { .. })), "{read_only:?}");
 }
 
+// Promise: datasets/skip-unsupported
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::type_complexity)]
 async fn unsupported_entries_are_rejected_with_escaped_names() {
@@ -354,6 +360,7 @@ async fn probe_errors_are_specific() {
     probe(&local(&bench.path("gone/deeper")), Access::Write).await.unwrap();
 }
 
+// Promise: migrations/external-failures
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     let minio = Minio::start();
@@ -375,6 +382,7 @@ async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     assert_eq!([exists("ours").await, exists("directory/theirs").await], [false, true]);
 }
 
+// Promise: migrations/external-failures
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_that_somebody_fills_during_the_copy_is_kept() {
     let bench = Bench::new();
@@ -390,6 +398,7 @@ async fn directory_that_somebody_fills_during_the_copy_is_kept() {
     assert!(bench.path("target/theirs").exists() && !bench.path("target.partial").exists());
 }
 
+// Promise: migrations/edits
 #[tokio::test(flavor = "multi_thread")]
 async fn finished_copy_is_completed_on_a_new_server() {
     let (old, new) = (Minio::start(), Minio::start());

@@ -52,6 +52,9 @@ fn counts(report: &CopyReport) -> [u64; 5] {
     [added, changed, renamed, removed, compared]
 }
 
+// Promise: migrations/dry-run
+// Promise: sync/foreign-files
+// Promise: sync/renames
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
     let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
@@ -143,6 +146,8 @@ async fn an_equal_object_of_another_tool_is_not_written_again() {
     assert!(!proxy.asked.lock().unwrap().contains(&"PUT /bucket/mirror/same".to_owned()));
 }
 
+// Promise: datasets/unchanged-files
+// Promise: sync/cost
 #[tokio::test(flavor = "multi_thread")]
 async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     let (minio, bench) = (Minio::start(), Bench::new());
@@ -210,6 +215,8 @@ async fn attributes_follow_an_object_through_copies_renames_and_edits() {
     }
 }
 
+// Promise: sync/max-delete
+// Promise: sync/renames
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_stop_a_pass_before_it_changes_anything() {
     let bench = Bench::new();
@@ -273,6 +280,7 @@ async fn bad_files_are_reported_and_the_next_run_copies_only_them() {
     }
 }
 
+// Promise: sync/foreign-files
 #[tokio::test(flavor = "multi_thread")]
 async fn other_peoples_entries_in_the_way_are_neither_removed_nor_followed() {
     let bench = Bench::new();
@@ -288,6 +296,8 @@ async fn other_peoples_entries_in_the_way_are_neither_removed_nor_followed() {
     assert!(!bench.path("outside/file").exists());
 }
 
+// Promise: sync/repair
+// Promise: sync/verify
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
     let (minio, bench, none) = (Minio::start(), Bench::new(), Attributes::default());
@@ -321,6 +331,7 @@ async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
     assert_same(&bench.path("source"), &bench.path("home"));
 }
 
+// Promise: security/identity-files
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
     let bench = Bench::new();
@@ -353,6 +364,7 @@ fn with_rules(rules: MirrorRules, job: CopyJob) -> CopyJob {
     CopyJob { mode: Mode::Mirror { previous, rules }, ..job }
 }
 
+// Promise: sync/failed-files
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_files() {
     let (minio, none) = (Minio::start(), Attributes::default());
@@ -395,6 +407,7 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
     }
 }
 
+// Promise: sync/takeover
 #[tokio::test(flavor = "multi_thread")]
 async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_a_rule_keeps_them() {
     let (minio, disk, none) = (Minio::start(), Bench::new(), Attributes::default());
@@ -439,6 +452,7 @@ async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_
     }
 }
 
+// Promise: sync/delete-before
 #[tokio::test(flavor = "multi_thread")]
 async fn removals_can_come_first_and_renames_still_cost_nothing() {
     let (minio, bench) = (Minio::start(), Bench::new());

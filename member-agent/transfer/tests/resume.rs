@@ -75,6 +75,7 @@ async fn s3_copy_survives_thirty_interruptions() {
     assert_same(&bench.path("source"), &bench.path("back"));
 }
 
+// Promise: migrations/resume
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_copies_only_the_remainder() {
     for to_s3 in [false, true] {

@@ -66,6 +66,9 @@ fn all(reason: FileReason, paths: &str) -> Vec<(String, FileReason)> {
     words(paths).into_iter().map(|path| (path, reason)).collect()
 }
 
+// Promise: datasets/filters
+// Promise: datasets/nested-sources
+// Promise: datasets/patterns
 #[tokio::test(flavor = "multi_thread")]
 async fn patterns_select_the_same_files_on_every_backend() {
     let (bench, minio, azurite) = (Bench::new(), Minio::start(), Azurite::start());
@@ -109,6 +112,7 @@ async fn include_keeps_only_the_directories_that_it_needs_with_their_modes() {
     assert_eq!((seen.directories, seen.skipped), (words("a/b:750 a:700"), vec![]));
 }
 
+// Promise: datasets/follow-links
 #[tokio::test]
 async fn followed_links_end_at_loops_and_at_their_boundary() {
     let bench = Bench::new();
@@ -145,6 +149,7 @@ async fn followed_links_end_at_loops_and_at_their_boundary() {
     }
 }
 
+// Promise: datasets/skip-unsupported
 #[test]
 fn unreadable_entries_are_named_exactly_unless_they_are_excluded() {
     let bench = Bench::new();

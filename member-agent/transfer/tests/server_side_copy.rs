@@ -102,6 +102,7 @@ async fn upload(bench: &Bench, minio: &Minio) {
     copy(job, bench.context()).await.unwrap();
 }
 
+// Promise: sync/server-side
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
     let (minio, bench) = (Minio::start(), Bench::new());
@@ -135,6 +136,8 @@ async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
     }
 }
 
+// Promise: sync/later-digests
+// Promise: sync/missing-digests
 #[tokio::test(flavor = "multi_thread")]
 async fn renames_are_no_losses_and_a_rewrite_of_the_same_size_and_time_gets_a_digest() {
     let (minio, bench) = (Minio::start(), Bench::new());

@@ -136,6 +136,8 @@ impl Lake {
     }
 }
 
+// Promise: tables/commits-last
+// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_arrive_after_their_data_and_leave_before_it() {
     for order in [
@@ -167,6 +169,8 @@ async fn a_dataset_without_tables_is_listed_once() {
     assert_eq!(lake.listings.load(Ordering::SeqCst), 1);
 }
 
+// Promise: tables/commits-leave-first
+// Promise: tables/withheld
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_with_a_failed_file_keeps_its_previous_commit() {
     Lake::both_ways("+t/a +t/_delta_log/0.json", async |lake| {
@@ -185,6 +189,7 @@ async fn a_table_with_a_failed_file_keeps_its_previous_commit() {
     .await;
 }
 
+// Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_pass_keeps_the_previous_commit_also_with_delete_before() {
     let lake = Lake::synced("+other +t/a +t/_versions/1.manifest").await;
@@ -206,6 +211,7 @@ async fn a_cancelled_pass_keeps_the_previous_commit_also_with_delete_before() {
     assert_eq!(lake.sync().await, "+t/b +t/_versions/2.manifest -t/_versions/1.manifest -t/a");
 }
 
+// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_not_taken_for_a_snapshot() {
     Lake::both_ways("+a +_delta_log/0.json", async |lake| {
@@ -237,6 +243,7 @@ async fn a_pointer_is_copied_as_it_was_before_the_data_were_listed() {
     .await;
 }
 
+// Promise: tables/markers
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_is_absent_while_its_directory_has_the_files_of_two_runs() {
     Lake::both_ways("+t/a +t/_SUCCESS", async |lake| {
@@ -256,6 +263,7 @@ async fn a_marker_is_absent_while_its_directory_has_the_files_of_two_runs() {
     .await;
 }
 
+// Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renamed_file_keeps_its_old_name_until_the_commit_arrives() {
     let lake = Lake::synced("+a +_delta_log/0.json").await;
@@ -304,6 +312,7 @@ async fn a_watch_that_has_reported_one_path_of_a_table_keeps_the_order() {
     assert_eq!(lake.sync().await, "+unreported");
 }
 
+// Promise: tables/delta-order
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delta_log_is_continued_without_a_gap_and_checkpoints_follow_their_commits() {
     let lake = Lake::synced("+_delta_log/0.json").await;
@@ -332,6 +341,7 @@ async fn hudis_instants_are_ordered_as_text_and_archived_as_hudi_does_it() {
     assert_eq!(lake.sync().await, archived);
 }
 
+// Promise: tables/foreign-files
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {
     Lake::both_ways("+t/a +t/_delta_log/0.json", async |lake| {
@@ -354,6 +364,7 @@ async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {
     .await;
 }
 
+// Promise: tables/whole-versions
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_has_the_data_of_each_commit_that_it_has() {
     let lake = Lake::synced("+t/a +t/_delta_log/1.json").await;
@@ -374,6 +385,7 @@ async fn a_scan_has_the_data_of_each_commit_that_it_has() {
     assert_eq!(files, ["t/_delta_log/1.json", "t/_delta_log/2.json", "t/a", "t/b", "t/c"]);
 }
 
+// Promise: tables/vacuum
 #[tokio::test(flavor = "multi_thread")]
 async fn removals_count_against_the_limit_if_the_table_loses_its_newest_commit() {
     let data = "+t/data/a.lance +t/data/b.lance +t/data/c.lance +t/data/d.lance";

@@ -27,6 +27,7 @@ async fn upload(bench: &Bench, minio: &Minio) {
     copy(mirror(&local(&source), &minio.location("source"), None), bench.context()).await.unwrap();
 }
 
+// Promise: sync/copy-while-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn the_result_is_that_of_a_pass_that_lists_first() {
     let (minio, bench) = (Minio::start(), Bench::new());

@@ -274,6 +274,7 @@ mod tests {
         Claim { fleet, copy: copy.into(), counter, writer: writer.into(), dataset: "d".into(), ..Claim::default() }
     }
 
+    // Promise: ownership/claims
     #[test]
     fn only_a_current_owner_may_write() {
         use Conflict::{Ahead, Foreign};

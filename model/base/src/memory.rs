@@ -269,6 +269,7 @@ impl fmt::Display for Size {
 mod tests {
     use super::*;
 
+    // Promise: hub-limits/memory-budget
     #[test]
     fn greedy_users_leave_room_for_one_who_holds_nothing() {
         let budget = MemoryBudget::new(256 << 20);
@@ -292,6 +293,7 @@ mod tests {
         assert!(!account.reserve(30 << 20, "results").unwrap_err().can_retry);
     }
 
+    // Promise: hub-limits/memory-budget
     #[test]
     fn a_refusal_changes_nothing_and_names_no_other_user() {
         let budget = MemoryBudget::new(64 << 20);

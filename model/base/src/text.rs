@@ -60,12 +60,14 @@ pub fn csv_cell(text: &str) -> String {
 mod tests {
     use super::*;
 
+    // Promise: security/terminals
     #[test]
     fn control_and_bidirectional_characters_are_escaped() {
         assert_eq!(plain("a\u{1b}\n\u{202e}\u{2066}"), r"a\u{1b}\n\u{202e}\u{2066}");
         assert_eq!(plain_lines("a\u{1b}\n\t\u{202e}"), "a\\u001b\n\t\\u202e");
     }
 
+    // Promise: security/csv
     #[test]
     fn a_csv_cell_is_never_a_formula() {
         for formula in ["=a", "+a", "-a", "@a", "\ta", " =a", "-inf"] {

@@ -306,6 +306,8 @@ pub enum Limit {
 mod tests {
     use super::*;
 
+    // Promise: sync/empty-source
+    // Promise: sync/max-delete
     #[test]
     fn rules_refuse_empty_sources_large_removals_and_foreign_files() {
         use Refusal::{EmptySource, ForeignFiles, TooManyDeletions, TooManyRecentDeletions};

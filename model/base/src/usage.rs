@@ -100,6 +100,7 @@ mod tests {
         Batch { id: "b".into(), sent_at: time(sent_at), entries: vec![entry; entries] }
     }
 
+    // Promise: clusters/clocks
     #[test]
     fn only_the_age_of_an_entry_is_taken_from_the_senders_clock() {
         for (sent_at, at, expected) in [(10, 7, 997), (90_000, 89_997, 997), (10, 50, 1000)] {

@@ -227,6 +227,7 @@ mod tests {
         Dataset::from_value(&dataset).unwrap().redundancy()
     }
 
+    // Promise: protection/at-risk
     #[test]
     fn only_a_loss_that_leaves_one_place_or_none_is_a_risk() {
         let gone = json!({ "reason": "Unreachable", "message": "no answer", "since": "2026-01-02T00:00:00Z" });
@@ -243,6 +244,7 @@ mod tests {
         );
     }
 
+    // Promise: protection/at-risk
     #[test]
     fn one_place_is_one_copy() {
         let alias = home("other", &json!({ "uri": "s3://one/d" }));
@@ -250,6 +252,7 @@ mod tests {
         assert_eq!(judged("s3://one/d", &Value::Null, &[], &[home("one", &json!({}))]).places, 1);
     }
 
+    // Promise: protection/at-risk
     #[test]
     fn a_tag_is_at_risk_when_its_keepers_are_lost() {
         let gone = json!({ "reason": "Missing", "message": "", "since": "2026-01-02T00:00:00Z" });

@@ -186,6 +186,7 @@ mod tests {
         Batch { id: day.to_string(), sent_at: at, entries: vec![Entry { consumer, counts: Some(READ), at }] }
     }
 
+    // Promise: clusters/once
     #[test]
     fn a_repeated_batch_counts_once() {
         let (mut usage, dataset) = (Usage::default(), ObjectMeta::default());

@@ -188,6 +188,7 @@ mod tests {
         }
     }
 
+    // Promise: clusters/idle
     #[test]
     fn reads_postpone_expiry_and_only_a_new_spec_undoes_it() {
         let mut world = World::new();
@@ -199,6 +200,7 @@ mod tests {
         assert_eq!([100, 130, 131].map(|day| world.reason_on(day)), ["", "", "Idle"]);
     }
 
+    // Promise: clusters/idle
     #[test]
     fn a_cluster_that_cannot_report_is_not_idle() {
         let changes: [fn(&mut World); 4] = [
@@ -216,6 +218,7 @@ mod tests {
         }
     }
 
+    // Promise: clusters/idle
     #[test]
     fn a_new_dataset_gets_the_whole_period() {
         let mut world = World::new();

@@ -205,6 +205,7 @@ mod tests {
         assert_eq!(owner(&reversed, &key, 0), owner(&nodes, &key, 0));
     }
 
+    // Promise: kubernetes/replicas
     #[test]
     fn workers_respect_node_constraints_and_exclusivity() {
         let mut nodes = ["a", "b", "c", "d"].map(|name| node(name, 1));
@@ -254,6 +255,7 @@ mod tests {
             }
         }
 
+        // Promise: kubernetes/replicas
         #[test]
         fn workers_stay_when_others_come_or_go(
             capacities in proptest::collection::vec(1u64..1_000_000, 2..8), gone in 0usize..8, replicas in 1usize..6,

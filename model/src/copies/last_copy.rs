@@ -118,6 +118,7 @@ mod tests {
         .unwrap()
     }
 
+    // Promise: protection/last-copy
     #[test]
     fn a_copy_is_removed_only_if_no_version_that_matters_goes_with_it() {
         use Duty::{InUse, RestorePoint, Tagged, Unmoved};

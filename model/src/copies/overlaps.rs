@@ -277,6 +277,7 @@ mod tests {
         preconditions(target, [occupant], &BTreeMap::new())
     }
 
+    // Promise: ownership/overlap
     #[test]
     fn refusal_names_the_owner_but_nothing_of_another_namespace() {
         for (role, namespace, whose) in [
@@ -308,6 +309,7 @@ mod tests {
         }
     }
 
+    // Promise: ownership/overlap
     #[test]
     fn what_a_source_excludes_is_not_part_of_it() {
         let mut source = occupant(Role::Source, "ns", "s3://lake", "a");

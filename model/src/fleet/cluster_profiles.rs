@@ -321,6 +321,7 @@ mod tests {
         assert_eq!(restate(&profile, &cluster, Timestamp::MAX), None);
     }
 
+    // Promise: kubernetes/imported-profiles
     #[test]
     fn a_lost_profile_deletes_only_an_untouched_cluster_of_a_watched_namespace() {
         let mut drained = imported("drained", "n", "");

@@ -40,6 +40,7 @@ mod tests {
         Some(Duration::from_secs(seconds))
     }
 
+    // Promise: clusters/liveness
     #[test]
     fn missed_heartbeats_lead_to_suspect_then_unreachable() {
         for (previous, silence, expected) in [
@@ -60,6 +61,7 @@ mod tests {
         }
     }
 
+    // Promise: clusters/liveness
     #[test]
     fn new_leader_keeps_states_until_a_heartbeat_or_timeout() {
         for (previous, silence, listening, expected) in [

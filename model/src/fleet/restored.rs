@@ -63,6 +63,7 @@ mod tests {
     use crate::protocol::desired::{DatasetKey, Endpoint, RepositoryTask, RepositoryWork, Work};
     use crate::uri::Uri;
 
+    // Promise: ownership/version-numbers
     #[test]
     fn dataset_is_rescanned_distrusts_its_copies_and_skips_version_numbers() {
         let never = json!({"metadata": {"name": "d"}, "spec": {}});
@@ -82,6 +83,7 @@ mod tests {
         assert_eq!((status.next_version, status.homes[0].claim.unconfirmed), (1604, true));
     }
 
+    // Promise: ownership/retention
     #[test]
     fn nothing_is_pruned() {
         let mut stored = json!({

@@ -113,6 +113,13 @@ fn last(commands: &str) -> Result<String, String> {
     run(&mut known, command).map(|outcome| hashes.iter().fold(outcome, |outcome, hash| outcome.replace(hash, "2")))
 }
 
+// Promise: locations/dry-run
+// Promise: locations/named-objects
+// Promise: locations/new-keys
+// Promise: locations/own-options
+// Promise: locations/registered
+// Promise: locations/second-source
+// Promise: locations/way-back
 #[test]
 fn a_command_gets_its_own_options_and_changes_no_other_work() {
     for (commands, expected) in [
@@ -151,6 +158,10 @@ fn a_command_gets_its_own_options_and_changes_no_other_work() {
     }
 }
 
+// Promise: locations/checked-first
+// Promise: locations/named-objects
+// Promise: locations/new-keys
+// Promise: locations/other-work
 #[test]
 fn a_refusal_says_what_to_do() {
     for (commands, advice) in [

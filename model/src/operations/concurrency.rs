@@ -81,6 +81,7 @@ mod tests {
         QueuedOperation { uid, priority, created: None, pools }
     }
 
+    // Promise: scheduling/priority
     #[test]
     fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
         let max = |pool| (pool == SlotPool::Cluster("a") || pool == SlotPool::Cluster("b")).then_some(1);
@@ -92,6 +93,7 @@ mod tests {
         assert_eq!(Vec::from_iter(reasons.keys()), ["3"], "it waits for b, and holds no slot at a");
     }
 
+    // Promise: scheduling/priority
     #[test]
     fn among_equal_priorities_the_oldest_goes_first() {
         let created_at = |uid: &'static str, second: i64| QueuedOperation {

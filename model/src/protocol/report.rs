@@ -609,6 +609,7 @@ mod tests {
         CacheReport { phase, root, cached_bytes, total_bytes: 100, nodes, ..CacheReport::default() }
     }
 
+    // Promise: clusters/cache-status
     #[test]
     fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
         let (ready, filling) =
@@ -659,6 +660,7 @@ mod tests {
         LoadReport { phase, progress, ..LoadReport::default() }
     }
 
+    // Promise: clusters/completion
     #[test]
     fn a_load_on_several_nodes_is_over_when_all_of_them_have_ended() {
         use LoadPhase::{Done, Failed, Loading};

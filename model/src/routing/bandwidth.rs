@@ -285,6 +285,8 @@ mod tests {
         [leg(links, &clusters(), LegKind::Read, &Site::of_cluster(from), &Site::of_cluster(to), bytes)]
     }
 
+    // Promise: limits/cap
+    // Promise: limits/matching
     #[test]
     fn smallest_allocation_on_the_path_applies() {
         let links = links(&[
@@ -298,6 +300,7 @@ mod tests {
         assert_eq!(shares, [Some(5 << 20), Some(5 << 20), None, None]);
     }
 
+    // Promise: limits/matching
     #[test]
     fn transfers_within_a_cluster_use_no_link() {
         let links = links(&[("*", "*", Some(MIN_BANDWIDTH), None)]);
@@ -306,6 +309,8 @@ mod tests {
         assert_eq!(shares(&links, &clusters(), &transfers, NOON), [None, half, half]);
     }
 
+    // Promise: limits/estimate
+    // Promise: limits/windows
     #[test]
     fn each_link_window_has_its_own_cap() {
         let mut links = links(&[("a1", "b1", Some(8 << 20), None)]);
@@ -330,6 +335,7 @@ mod tests {
         assert_eq!(known.seconds, Some(1.0), "in its fastest window");
     }
 
+    // Promise: limits/estimate
     #[test]
     fn a_forecast_names_the_links_that_it_comes_from() {
         let links = links(&[

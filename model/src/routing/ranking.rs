@@ -223,6 +223,7 @@ mod tests {
         cache
     }
 
+    // Promise: clusters/job-ranking
     #[test]
     fn ranking_prefers_cached_then_cheap_clusters_and_marks_unfit_ones() {
         let mount = Mount { mount_point: "s3://bucket/d".into(), ..Mount::default() };

@@ -66,6 +66,7 @@ mod tests {
     use super::*;
     use crate::kinds::QuotaSpec;
 
+    // Promise: limits/budget
     #[test]
     fn budget_is_enforced_and_resets_each_month() {
         let spec = QuotaSpec { monthly_cost: Some(10.0), ..QuotaSpec::default() };

@@ -56,6 +56,7 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     two.shutdown().await;
 }
 
+// Promise: hubs/etcd-leader
 #[tokio::test]
 async fn a_hub_that_is_cut_off_stops_leading_before_another_leads() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
@@ -170,6 +171,7 @@ async fn as_old_member(etcd: &Etcd) -> (String, String) {
     shown
 }
 
+// Promise: hubs/etcd-version
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
@@ -338,6 +340,7 @@ async fn a_rolled_back_etcd_is_not_followed() {
     store.shutdown().await;
 }
 
+// Promise: hubs/etcd-prefix
 #[tokio::test(flavor = "multi_thread")]
 async fn fleets_can_share_an_etcd_but_not_a_prefix() {
     let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());

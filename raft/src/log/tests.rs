@@ -86,6 +86,7 @@ async fn entries_evicted_from_the_cache_are_read_from_disk() {
     assert_eq!(log.limited_get_log_entries(3, 20).await.unwrap(), entries[2..3]);
 }
 
+// Promise: hubs/corrupt-log
 #[tokio::test]
 async fn a_flipped_byte_in_a_record_is_refused() {
     let dir = tempfile::tempdir().unwrap();

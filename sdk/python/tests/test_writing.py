@@ -81,6 +81,7 @@ def test_a_writer_sees_its_changes_at_once(out):
             call(url(path))
 
 
+# Promise: writable-mounts/whole-file
 def test_a_file_appears_whole_or_not_at_all(out):
     def put(data, **query):
         out._hub.send("PUT", f"{out._path}/source/file", data, {"path": "new/file", "upload": "u", **query})
@@ -134,6 +135,7 @@ def test_another_process_finds_a_file_before_its_scan(folder, monkeypatch):
         assert folder.read_bytes(name) == b"written"
 
 
+# Promise: writable-mounts/inherited-owner
 @needs_root
 def test_new_files_belong_to_the_owner_of_their_directory(folder, source):
     os.chown(source / "train", 1234, 5678)
@@ -145,6 +147,8 @@ def test_new_files_belong_to_the_owner_of_their_directory(folder, source):
     assert [(one.st_uid, one.st_gid, one.st_mode & 0o7777) for one in found] == expected
 
 
+# Promise: writable-mounts/agent-rights
+# Promise: writable-mounts/no-links-followed
 def test_refusals_say_why(client, dataset, folder, source, tmp_path):
     with fails(errno.EROFS, "writable=True"):
         dataset.open("new", "wb")
@@ -163,6 +167,7 @@ def test_refusals_say_why(client, dataset, folder, source, tmp_path):
     assert not (tmp_path / "new").exists() and sorted(os.listdir(source)) == ["away", "readme", "train"]
 
 
+# Promise: writable-mounts/write-right
 def test_a_share_allows_no_writing(client, folder, tmp_path):
     user, kubeconfig = client.namespace, tmp_path / "kubeconfig"
     cli("user", "create", user, "-f", kubeconfig)
@@ -186,6 +191,7 @@ def test_a_mount_is_the_single_writer_and_its_files_are_readable_after_it(client
     assert cli("dataset", "cat", "out:new", "-n", client.namespace) == "mounted"
 
 
+# Promise: writable-mounts/held-write
 def test_a_cutover_loses_no_write(folder, storage, source):
     run, count = folder.cutover(storage, deadline=120).run(), 0
     while not run.refresh().done:
@@ -212,6 +218,7 @@ def test_cp_copies_in_both_directions(client, out, source, tmp_path):
     assert cli("dataset", "cat", "out:in/readme", "-n", client.namespace) == "again"
 
 
+# Promise: writable-mounts/symlink-escape
 @needs_root
 @pytest.mark.parametrize("mounted", [False, True])
 def test_links_are_moved_and_removed_as_links(out, tmp_path, mounted):
@@ -273,6 +280,7 @@ def test_appends_in_a_transaction_add_up(out):
     assert (out.read_bytes("log"), out.read_bytes("new")) == (b"012", b"ab")
 
 
+# Promise: writable-mounts/sdk-outage
 def test_writers_wait_out_an_outage_that_loses_the_reply_to_their_change(client, s3, tmp_path, caplog):
     (one := tmp_path / "one").write_bytes(b"1")
     cases = {

@@ -3,7 +3,6 @@
 use std::fs;
 
 use fluvial_model::manifest::Digest;
-use fluvial_tests::promise::promised;
 
 use super::{answers, fleet};
 
@@ -44,9 +43,9 @@ fn directories_have_the_totals_of_their_subtrees() {
     answers(api, &of("version = 1 and depth = 1"), "train,1,0,3");
 }
 
+// Promise: clusters/usage-after-rename
 #[test]
 fn usage_follows_a_rename() {
-    promised("clusters/usage-after-rename");
     let up = fleet();
     let (api, opens) = (&up.api, "select dataset, sum(opens) from usage group by 1");
     api.run("dataset cat logs cat.jpg");

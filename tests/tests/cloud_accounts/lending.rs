@@ -5,7 +5,6 @@ use std::net::TcpListener;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -78,9 +77,9 @@ fn a_laptop_syncs_two_buckets_in_four_commands() {
     assert_eq!(run(&up.api, "grant list").matches("dataset-").count(), 1);
 }
 
+// Promise: security/lent-identity
 #[test]
 fn an_editor_gets_neither_the_identity_nor_a_signature() {
-    promised("security/lent-identity");
     let account = Account::new();
     let up = account.up(&["a"]);
     let (admin, user) = (&up.api, &editor(&up.api, up.folder()));
@@ -128,9 +127,9 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
     listener.accept().expect_err("an agent has connected to the user's server");
 }
 
+// Promise: security/withdrawal
 #[test]
 fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
-    promised("security/withdrawal");
     let (account, mut fleet) = (Account::new(), Federation::start(1, &[]));
     fleet.agent_environment = account.environment();
     fleet.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
@@ -176,6 +175,7 @@ fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
     assert_eq!(checked["clusters"][1]["cluster"], "b");
 }
 
+// Promise: security/withdrawal
 #[test]
 fn writing_needs_a_grant_to_write() {
     let account = Account::new();

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use fluvial_tests::federation::{DEADLINE, Up};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 use tempfile::TempDir;
@@ -31,10 +30,13 @@ fn fleet() -> (TempDir, Up) {
     (home, up)
 }
 
+// Promise: grants/closed
+// Promise: security/identity-files
+// Promise: security/source-writes
+// Promise: writable-mounts/agent-rights
+// Promise: writable-mounts/write-right
 #[test]
 fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
-    promised("security/identity-files");
-    promised("security/source-writes");
     let (folder, up) = fleet();
     let (home, user) = (folder.path().display(), &editor(&up.api, up.folder()));
     let data_dir = up.api.kubeconfig.parent().unwrap();
@@ -79,9 +81,9 @@ fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
     user.wait_until("datasetmount", "over", "/status", |status| status.to_string().contains(RESERVED));
 }
 
+// Promise: security/programs
 #[test]
 fn an_editors_job_sees_no_keys_and_needs_a_grant_once_the_identity_is_lent() {
-    promised("security/programs");
     let (home, up) = fleet();
     let (admin, user) = (&up.api, &editor(&up.api, up.folder()));
     run(user, &format!("dataset create work --mount {}/work --wait", home.path().display()));

@@ -4,14 +4,12 @@ use std::fs;
 
 use fluvial_tests::engines::object;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 /// A hub and the member `a`, with the dataset `set` of one file.
 fn start() -> (Federation, String) {
-    promised("hub-limits/isolated-failures");
     let federation = Federation::start(1, &["a"]);
     let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
@@ -31,6 +29,7 @@ fn create(api: &Api, object: &Value) {
     api.create(&object.to_string()).unwrap();
 }
 
+// Promise: hub-limits/isolated-failures
 #[test]
 fn plan_that_is_too_large_does_not_stop_the_planner() {
     let (federation, uri) = start();
@@ -82,6 +81,7 @@ fn plan_that_is_too_large_does_not_stop_the_planner() {
     });
 }
 
+// Promise: hub-limits/isolated-failures
 #[test]
 fn assignment_or_report_that_is_too_large_does_not_end_the_session() {
     let (mut federation, uri) = start();

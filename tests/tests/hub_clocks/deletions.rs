@@ -6,7 +6,6 @@ use std::process::Stdio;
 
 use fluvial_tests::clock::Clock;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, stdout_of};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
@@ -53,9 +52,9 @@ fn until_collected(federation: &Federation, clock: &Clock) {
     }
 }
 
+// Promise: hubs/clock-jump
 #[test]
 fn a_clock_that_jumps_and_returns_deletes_nothing_and_locks_nobody_out() {
-    promised("hubs/clock-jump");
     let (mut federation, clock) = fleet(Clock::environment);
     let api = federation.api.clone();
     let ann = Api { kubeconfig: federation.folder().join("ann") };
@@ -93,9 +92,9 @@ fn a_clock_that_jumps_and_returns_deletes_nothing_and_locks_nobody_out() {
     api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
 }
 
+// Promise: scheduling/default-retention
 #[test]
 fn operations_of_commands_and_unowned_events_end_after_thirty_days() {
-    promised("scheduling/default-retention");
     let (federation, clock) = fleet(Clock::trusted_environment);
     let api = &federation.api;
     for line in ["sync d --to disk --wait", "sync d --to disk --wait --name kept", "sync d --to disk --wait"] {
@@ -117,9 +116,9 @@ fn operations_of_commands_and_unowned_events_end_after_thirty_days() {
     });
 }
 
+// Promise: security/permission-changes
 #[test]
 fn a_watch_delivers_no_event_after_its_token_has_expired() {
-    promised("hub-limits/open-connections");
     let (federation, clock) = fleet(Clock::environment);
     let (api, ann) = (&federation.api, Api { kubeconfig: federation.folder().join("ann") });
     api.run(&format!("user create ann --token --ttl 1h -f {}", ann.kubeconfig.display()));

@@ -7,7 +7,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
@@ -91,9 +90,9 @@ fn until_indexed(api: &Api) {
     });
 }
 
+// Promise: hubs/damaged-files
 #[test]
 fn a_hub_answers_rightly_or_names_its_damaged_file() {
-    promised("hubs/damaged-files");
     let mut federation = fleet();
     federation.stop_member("a");
     federation.stop_hub(1);
@@ -122,9 +121,9 @@ fn a_hub_answers_rightly_or_names_its_damaged_file() {
     });
 }
 
+// Promise: hubs/manifest-repair
 #[test]
 fn a_hub_gets_lost_manifests_back_from_an_agent() {
-    promised("hubs/manifest-repair");
     let mut federation = fleet();
     federation.api.run("dataset tag d v1");
     fs::write(federation.folder().join("source/later.txt"), "more").unwrap();
@@ -149,6 +148,7 @@ fn a_hub_gets_lost_manifests_back_from_an_agent() {
     assert!(listed.contains(NEEDLE) && !listed.contains("later.txt"), "{listed}");
 }
 
+// Promise: hubs/damaged-files
 #[test]
 fn an_agent_works_rightly_or_names_its_damaged_file() {
     let mut federation = fleet();

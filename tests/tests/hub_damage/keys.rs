@@ -4,11 +4,10 @@ use std::fs;
 
 use fluvial_tests::faults::follows;
 use fluvial_tests::federation::Federation;
-use fluvial_tests::promise::promised;
 
+// Promise: hubs/data-key
 #[test]
 fn a_hub_with_another_key_stops_until_it_gets_the_fleets() {
-    promised("hubs/data-key");
     let mut federation = Federation::start(3, &[]);
     federation.stop_hub(3);
     let file = federation.hub_dir(3).join("data.key");

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use fluvial_tests::federation::Api;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use serde_json::{Value, json};
 
@@ -105,7 +104,6 @@ pub fn run(bed: &mut Bed) {
     }
 
     // Without the hub no load runs, so both Workloads are seen to wait for the same one.
-    promised("kubernetes/shared-loads");
     bed.federation.kill_hub(1);
     set_status(cluster, &["one", "two"], &reserved("data", 0));
     until_check(cluster, "one", "Pending", "images: DataLoad kueue-");
@@ -116,19 +114,16 @@ pub fn run(bed: &mut Bed) {
     cluster.kubectl(&["patch", "dataload", name, "--type=merge", r#"--patch={"spec":{"cancel":true}}"#]).unwrap();
     bed.federation.run_hub(1);
 
-    promised("kubernetes/retry");
     for name in ["one", "two"] {
         assert_eq!(until_check(cluster, name, "Retry", "was cancelled")["requeueAfterSeconds"], 15);
     }
     until_event(cluster, "one", "DatasetsNotCached", "was cancelled");
     until_check(cluster, "missing", "Retry", "absent: there is no Dataset or claim");
 
-    promised("kubernetes/ready");
     set_status(cluster, &["one"], &reserved("data", 1));
     assert_eq!(until_check(cluster, "one", "Ready", "images: loaded by")["requeueAfterSeconds"], Value::Null);
     until_cached(cluster, "images", "50.0%");
 
-    promised("kubernetes/rejected");
     set_status(cluster, &["typo"], &reserved("data", 0));
     until_check(cluster, "typo", "Rejected", "TargetNotFound");
     until_check(cluster, "hopeless", "Rejected", "after 10 retries");

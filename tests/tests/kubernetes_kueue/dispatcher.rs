@@ -1,7 +1,6 @@
 //! The MultiKueue dispatcher, with the workers `cold`, `warm` and `k`.
 
 use fluvial_tests::federation::Api;
-use fluvial_tests::promise::promised;
 use serde_json::{Value, json};
 
 use super::common::{
@@ -50,7 +49,6 @@ pub fn run(bed: &mut Bed, values: &str) {
         apply_server_side(cluster, &active.to_string(), &["--subresource=status"]);
     }
 
-    promised("kubernetes/nomination");
     let mut status = reserved("multi", 0);
     set_status(cluster, &["train", "compute", "picky", "patient"], &status);
     assert_eq!(until_nominated(cluster, "train", &["warm"])["status"]["admission"]["clusterQueue"], "queue");
@@ -61,7 +59,6 @@ pub fn run(bed: &mut Bed, values: &str) {
     status["clusterName"] = json!("warm");
     set_status(cluster, &["train"], &status);
 
-    promised("kubernetes/placements");
     until_event(cluster, "picky", "NotNominated", "its labels do not match the selector");
     hub.kubectl(&["label", "cluster", "cold", "gpu=yes"]).unwrap();
     until_nominated(cluster, "picky", &["second"]);
@@ -80,7 +77,6 @@ pub fn run(bed: &mut Bed, values: &str) {
     until_nominated(cluster, "patient", &["second"]);
     assert_eq!(object(cluster, &workload_path("train"))["status"]["nominatedClusterNames"], Value::Null);
 
-    promised("kubernetes/dispatcher-outage");
     bed.federation.kill_hub(1);
     set_status(cluster, &["late", "no-claims"], &reserved("multi", 0));
     until_event(cluster, "late", "NotNominated", "cannot be reached");

@@ -1,7 +1,6 @@
 //! ClusterProfiles, published in the namespace `fleet` and imported from there and from `others`.
 
 use fluvial_tests::federation::{Api, DEADLINE};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -42,7 +41,6 @@ pub fn run(bed: &mut Bed) {
             if bed.federation.log("multicluster").contains(text) { Ok(()) } else { Err("not logged") }
         });
     };
-    promised("kubernetes/published-profiles");
     let profile = until(cluster, &published("k"), |profile| is(profile, "ControlPlaneHealthy") == "True");
     assert_eq!(profile["status"]["version"]["kubernetes"], object(cluster, "/version")["gitVersion"]);
     assert_eq!(entry(&profile["status"]["properties"], ("name", "platform.fluvial.io"), "value"), "kubernetes");
@@ -62,7 +60,6 @@ pub fn run(bed: &mut Bed) {
     let labels = json!({ "team": "a", "x-k8s.io/cluster-manager": "fluvial" });
     until(cluster, &published("cold"), |profile| profile["metadata"]["labels"] == labels);
 
-    promised("kubernetes/imported-profiles");
     let (prod, dev) = (json!({ "env": "prod" }), json!({ "env": "dev" }));
     let profiles = [
         foreign("fleet", "taken", &dev),

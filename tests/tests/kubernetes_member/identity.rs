@@ -4,7 +4,6 @@ use std::fs;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::kubernetes::{BUSYBOX, Cluster};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -74,11 +73,12 @@ fn mounted_by(cluster: &Cluster, job: &str) -> String {
     field("pv", &format!("default-{claim}"), ".spec.csi.volumeHandle").unwrap()
 }
 
+// Promise: kubernetes/from-hub
+// Promise: kubernetes/placement-ready
+// Promise: processes/job
+// Promise: processes/named-dataset
 #[test]
 fn jobs_and_placements_get_the_dataset_that_they_name_or_say_why_not() {
-    promised("kubernetes/from-hub");
-    promised("kubernetes/placement-ready");
-    promised("processes/named-dataset");
     let cluster = Cluster::start();
     cluster.define_kinds();
     let federation = cluster.start_hub_and_agent("k", &[]);
@@ -144,9 +144,10 @@ fn remove(federation: &mut Federation) -> String {
     String::from_utf8(removed.stderr).unwrap()
 }
 
+// Promise: kubernetes/same-dataset
+// Promise: kubernetes/source-of-truth
 #[test]
 fn dataset_returns_only_to_the_same_dataset_of_the_same_cluster() {
-    promised("kubernetes/same-dataset");
     let cluster = Cluster::start();
     cluster.define_kinds();
     let mut federation = cluster.start_hub_and_agent("k", &[]);
@@ -189,9 +190,9 @@ fn dataset_returns_only_to_the_same_dataset_of_the_same_cluster() {
     assert_eq!(uids(&federation.api, None), before);
 }
 
+// Promise: kubernetes/offline-start
 #[test]
 fn placed_version_stays_bound_without_a_hub_and_a_silent_cluster_is_named() {
-    promised("kubernetes/offline-start");
     let cluster = Cluster::start();
     cluster.define_kinds();
     let mut federation = cluster.start_hub_and_agent("k", &[]);

@@ -1,7 +1,6 @@
 //! The status of an object names what keeps it from working. The namespace is `restricted`, and its quota demands limits.
 
 use fluvial_tests::kubernetes::Installation;
-use fluvial_tests::promise::promised;
 use serde_json::{Value, json};
 
 use super::permissions::make_private_file;
@@ -17,7 +16,6 @@ fn until_status(bed: &Installation, (kind, name): (&str, &str), phase: &str, tex
 }
 
 pub fn of_claims(bed: &Installation) {
-    promised("kubernetes/causes");
     let (cluster, claimed) = (&bed.cluster, ("dataset", "claimed"));
     let with = |spec: Value| cluster.apply(&dataset("claimed", json!({ "mountPoint": "pvc://disk" }), spec)).unwrap();
     with(json!({}));

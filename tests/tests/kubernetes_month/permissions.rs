@@ -5,7 +5,6 @@ use std::os::unix::fs::{PermissionsExt as _, chown};
 
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::kubernetes::{Installation, Node};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -46,8 +45,6 @@ pub fn make_private_file(node: &Node, folder: &str) {
 }
 
 pub fn a_folder_of_one_node_is_read_by_its_owner_and_by_an_fs_group(bed: &Installation, two: &Node) {
-    promised("kubernetes/host-paths");
-    promised("kubernetes/owner");
     let folder = "/var/lib/fluvial/local/own";
     make_private_file(two, folder);
     // The node that comes first by name has an empty mount point.
@@ -70,7 +67,6 @@ pub fn a_folder_of_one_node_is_read_by_its_owner_and_by_an_fs_group(bed: &Instal
 }
 
 pub fn a_pod_without_privileges_downloads_its_dataset(bed: &Installation) {
-    promised("kubernetes/download");
     let mut pod = restricted("downloads", "own", 3000);
     pod["metadata"]["annotations"] = json!({ "fluvial.io/download": "true" });
     assert_eq!(output_of(bed, &pod), "private text");

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -50,13 +49,14 @@ fn until_repaired(objects: &Path, contents: &[u8]) {
     });
 }
 
+// Promise: mounts/checked-reads
+// Promise: mounts/verify-caches
 #[test]
 fn reads_and_verify_find_damage_in_a_cache() {
     let (federation, large) = fleet(&["--s3-listen", "127.0.0.1:0"]);
     let (api, objects) = (&federation.api, federation.member_dir("a").join("cache/objects"));
     api.run("placement create near --dataset set --cluster a --wait");
 
-    promised("mounts/checked-reads");
     let s3 = Settings::of(api, &["set", "--cluster=a"]);
     for read in [&(|| cat(api, "set", "large")) as &dyn Fn() -> Vec<u8>, &|| s3.get("set/large").unwrap()] {
         rot(&objects);
@@ -65,7 +65,6 @@ fn reads_and_verify_find_damage_in_a_cache() {
     }
     assert!(federation.log("member-a").contains("a cached file is damaged"));
 
-    promised("mounts/verify-caches");
     assert!(api.run("verify set").contains("cache in a: intact (1 file"));
     rot(&objects);
     let output = api.command().args(["verify", "set"]).output().unwrap();
@@ -80,9 +79,9 @@ fn reads_and_verify_find_damage_in_a_cache() {
     assert!(fs::read(large_file(&objects).unwrap()).unwrap() == large);
 }
 
+// Promise: mounts/background-check
 #[test]
 fn the_background_check_repairs_what_the_kernel_reads() {
-    promised("mounts/background-check");
     let (federation, large) = fleet(&["--check-cache-every", "1s"]);
     let (api, objects) = (&federation.api, federation.member_dir("a").join("cache/objects"));
     api.run("placement create near --dataset set --cluster a --wait");
@@ -94,9 +93,9 @@ fn the_background_check_repairs_what_the_kernel_reads() {
     mount.end(api);
 }
 
+// Promise: mounts/wrong-digest
 #[test]
 fn a_damaged_copy_is_named_and_another_is_read() {
-    promised("mounts/wrong-digest");
     // Either copy may be the one that is read first.
     for (damaged, intact) in [("one", "two"), ("two", "one")] {
         let (federation, large) = fleet(&[]);

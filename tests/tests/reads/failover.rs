@@ -8,7 +8,6 @@ use fluvial_tests::bed::free_port;
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{Mounted, Signal, signal};
-use fluvial_tests::promise::promised;
 use fluvial_tests::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -30,10 +29,10 @@ fn left_a_late_place(federation: &Federation, cluster: &str) -> bool {
     log.lines().any(|line| line.contains("a place failed or was late") && !line.contains("error="))
 }
 
+// Promise: mounts/failback
+// Promise: mounts/failover
 #[test]
 fn reads_outlive_a_lost_copy_and_a_lost_agent() {
-    promised("mounts/failover");
-    promised("mounts/failback");
     let (source, copies) = (Minio::start(), Minio::start());
     source.create_bucket("data");
     copies.create_bucket("copies");

@@ -8,7 +8,6 @@ use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Process};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -61,9 +60,9 @@ fn until_contents(file: &Path, expected: &str) {
     });
 }
 
+// Promise: clusters/relayed-caches
 #[test]
 fn a_folder_is_mounted_loaded_and_placed_in_a_cluster_that_only_dials_out() {
-    promised("clusters/relayed-caches");
     let mut fleet = Federation::start(1, &["a", "b"]);
     let source = dataset_of_a(&fleet);
     let api = &fleet.api.clone();
@@ -90,9 +89,9 @@ fn a_folder_is_mounted_loaded_and_placed_in_a_cluster_that_only_dials_out() {
     assert_eq!(tree::difference(&source, &mount.directory), "");
 }
 
+// Promise: clusters/relay-connections
 #[test]
 fn nodes_read_through_their_own_agent_and_all_datasets_share_its_connections() {
-    promised("clusters/relay-connections");
     let mut fleet = Federation::start(1, &[]);
     let port = add_listening_member(&mut fleet, "a");
     add_listening_member(&mut fleet, "b");
@@ -113,9 +112,9 @@ fn nodes_read_through_their_own_agent_and_all_datasets_share_its_connections() {
     assert!((1..=12).contains(&established), "{established} connections");
 }
 
+// Promise: clusters/cache-to-cache
 #[test]
 fn a_tag_whose_source_has_moved_on_comes_from_another_cache() {
-    promised("clusters/cache-to-cache");
     let mut fleet = Federation::start(1, &["a", "b"]);
     add_listening_member(&mut fleet, "c");
     let source = dataset_of_a(&fleet);
@@ -135,6 +134,7 @@ fn a_tag_whose_source_has_moved_on_comes_from_another_cache() {
     assert!(fs::read(mount.directory.join("large")).unwrap() == tree::bytes(1, LARGE));
 }
 
+// Promise: clusters/probed-stores
 #[test]
 fn the_same_path_on_another_machine_is_not_taken_for_the_dataset() {
     let fleet = Federation::start(1, &["a"]);
@@ -151,11 +151,11 @@ fn the_same_path_on_another_machine_is_not_taken_for_the_dataset() {
     run(&fleet.api, "process set --cluster b --wait --timeout 2m -- grep -q of-a /data/note");
 }
 
+// Promise: clusters/probed-stores
 #[test]
 fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     const STORE: usize = 2;
     const READER: usize = 3;
-    promised("clusters/probed-stores");
     let mut fleet = Federation::start_in_namespaces_with(1, READER, &[]);
     fleet.add_member("a");
     let network = fleet.network.as_ref().unwrap();
@@ -180,9 +180,9 @@ fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     until_status(api, "set.b", "route", "read from the dataset's mounts");
 }
 
+// Promise: clusters/last-reachable
 #[test]
 fn a_placement_waits_for_a_route_and_keeps_its_last_version_when_the_route_is_lost() {
-    promised("clusters/last-reachable");
     let mut fleet = Federation::start_with(1, &["a", "b"], &["--relay-limit=off"]);
     let source = dataset_of_a(&fleet);
     let api = &fleet.api.clone();

@@ -8,25 +8,24 @@ use std::time::Instant;
 use fluvial_tests::bed::{closed_address, free_port};
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::line::{Line, Shape};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{same, two_disks, two_disks_of};
 
+// Promise: inspections/relays
+// Promise: routes/limit
+// Promise: routes/restarts
+// Promise: routes/through-a-hub
 #[test]
 fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
-    promised("routes/through-a-hub");
-    promised("routes/restarts");
-    promised("routes/limit");
     let mut federation = Federation::start_with(1, &[], &["--relay-limit=6MiB/s"]);
     let source = two_disks(&mut federation, &[]);
     let api = federation.api.clone();
     let plan = api.fluvial(&["migrate", "tree", "--to", "there", "--dry-run"]).unwrap();
     assert!(plan.contains("through a hub, at up to 6") && plan.contains("publicAddress"), "{plan}");
 
-    promised("inspections/relays");
     let copy = federation.folder().join("there/mirror");
     let plan = api.fluvial(&["sync", "tree", "--to", copy.to_str().unwrap(), "--dry-run"]).unwrap();
     assert!(plan.contains("relay by b through a") && plan.contains("large.bin") && !copy.exists(), "{plan}");
@@ -50,9 +49,9 @@ fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
     same(&federation, &source);
 }
 
+// Promise: routes/found-out
 #[test]
 fn an_address_that_leads_nowhere_is_named_and_the_hub_takes_over() {
-    promised("routes/found-out");
     let (closed, _socket) = closed_address();
     let mut federation = Federation::start(1, &[]);
     let source = two_disks_of(&mut federation, [&["--listen=127.0.0.1:0", "--public-address", &closed], &[]]);
@@ -100,9 +99,9 @@ async fn balance(listener: TcpListener, hubs: Vec<String>, sent: Arc<AtomicU64>)
     }
 }
 
+// Promise: routes/several-hubs
 #[test]
 fn agents_meet_behind_a_load_balancer_that_sends_them_to_different_hubs() {
-    promised("routes/several-hubs");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let public = format!("--public-address={}", listener.local_addr().unwrap());
@@ -120,9 +119,10 @@ fn agents_meet_behind_a_load_balancer_that_sends_them_to_different_hubs() {
     assert!(!log.contains("cannot serve a relay through a hub"), "{log}");
 }
 
+// Promise: grants/choices
+// Promise: routes/residency
 #[test]
 fn a_team_that_is_bound_to_a_region_is_not_relayed_by_hubs_elsewhere() {
-    promised("routes/residency");
     let mut federation = Federation::start_with(1, &[], &["--relay-label=region=us"]);
     two_disks(&mut federation, &[]);
     let api = &federation.api;

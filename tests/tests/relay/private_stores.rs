@@ -3,7 +3,6 @@
 use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::federation::{Federation, Process};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 
 /// Runs a member and its store on one machine of the test network.
 fn site(federation: &Federation, name: &str, machine: usize) -> (Process, Minio) {
@@ -16,9 +15,9 @@ fn site(federation: &Federation, name: &str, machine: usize) -> (Process, Minio)
     (member, Minio::start_on(network, machine))
 }
 
+// Promise: routes/private-stores
 #[test]
 fn a_pull_and_a_push_that_cannot_connect_become_a_relay() {
-    promised("routes/private-stores");
     let federation = Federation::start_in_namespaces_with(1, 3, &[]);
     let api = &federation.api;
     let network = federation.network.as_ref().unwrap();

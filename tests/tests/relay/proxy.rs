@@ -6,7 +6,6 @@ use std::process::Command;
 use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::federation::{DEADLINE, Federation, Process, stdout_of};
 use fluvial_tests::network::Network;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -67,9 +66,9 @@ impl Company {
     }
 }
 
+// Promise: kubernetes/proxy
 #[test]
 fn a_cluster_joins_renews_syncs_and_reads_through_a_proxy_that_restarts() {
-    promised("kubernetes/proxy");
     let company = Company(Federation::start_in_namespaces_with(1, INSIDE, &["--certificate-lifetime", "30s"]));
     let (federation, api) = (&company.0, &company.0.api);
     for machine in [HUB, OUTSIDE] {

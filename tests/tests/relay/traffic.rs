@@ -7,7 +7,6 @@ use std::time::Instant;
 use fluvial_tests::bed::free_port;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::line::{Line, Shape};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -55,9 +54,9 @@ impl Ends {
     }
 }
 
+// Promise: migrations/relay-connections
 #[test]
 fn twelve_connections_share_the_cap_whichever_side_dials() {
-    promised("migrations/relay-connections");
     for listener in ["a", "b"] {
         let ends = Ends::start(listener, &tree::bytes(1, 40 * MIB));
         let api = &ends.federation.api;
@@ -80,9 +79,9 @@ fn twelve_connections_share_the_cap_whichever_side_dials() {
     }
 }
 
+// Promise: migrations/relay-compression
 #[test]
 fn text_is_compressed_and_noise_does_not_grow() {
-    promised("migrations/relay-compression");
     let text: String = (0..200_000).map(|row| format!("{row},sensor-{},2026-01-01,in order\n", row % 7)).collect();
     let ends = Ends::start("a", text.as_bytes());
     for (name, contents, most) in
@@ -97,9 +96,9 @@ fn text_is_compressed_and_noise_does_not_grow() {
     }
 }
 
+// Promise: migrations/relay-chunks
 #[test]
 fn only_changed_chunks_cross_for_a_mirror_a_repair_and_a_new_copy() {
-    promised("migrations/relay-chunks");
     // The 70 MiB file is large enough to be compared in two segments.
     for (listener, verb, size) in [("b", "sync", 70 * MIB), ("a", "migrate", 12 * MIB)] {
         let mut data = tree::bytes(3, size);

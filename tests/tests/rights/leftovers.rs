@@ -90,6 +90,8 @@ fn keys_move_out_of_default_while_a_copy_runs() {
     run(api, "sync d --to old --wait", true, &["32 unchanged"]);
 }
 
+// Promise: backups/earlier-namespaces
+// Promise: ownership/claims
 #[test]
 fn a_namespace_that_is_made_again_inherits_nothing() {
     let up = Up::start(1, &["a"]);

@@ -97,6 +97,8 @@ fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
     run(api, "dataset cat set:a", 0, "contents");
 }
 
+// Promise: sync/old-source
+// Promise: sync/read-source
 #[test]
 fn reading_the_source_finds_sftp_files_of_one_size_and_second_that_were_swapped() {
     let (server, up) = (Sshd::start(&bed_bin("sshd"), ""), Up::start(1, &["a"]));

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
@@ -35,6 +34,11 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
         .collect()
 }
 
+// Promise: ownership/adopted-claims
+// Promise: ownership/checks
+// Promise: ownership/merging
+// Promise: ownership/no-secrets
+// Promise: ownership/readable
 #[test]
 fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     let (mut old, new, minio) = (Up::start(1, &["a"]), Up::start(1, &["a"]), Minio::start());
@@ -70,7 +74,6 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
         missing.map_or(Ok(()), Err)
     });
     ["d", "keyed", "moved", "tampered", "short"].iter().for_each(|name| api.until_described(name));
-    promised("ownership/no-secrets");
     assert!(["secretKeyRef", &minio.secret_key].iter().all(|secret| described(&one, secret).is_empty()));
     let before = history(api, "d");
     old.kill();
@@ -88,7 +91,6 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     run(api, "storage adopt disk --dry-run", 1, "5 copies would be adopted");
     assert_eq!(api.get("dataset", "d"), None);
 
-    promised("ownership/checks");
     let output = run(api, "storage adopt disk", 1, "5 copies adopted");
     for expected in [
         "does not match its checksum",
@@ -98,7 +100,6 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
     ] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
-    promised("ownership/readable");
     assert_eq!(history(api, "d"), before);
     for (file, contents) in [
         ("d@v1:3", "first"),
@@ -110,16 +111,13 @@ fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
         assert_eq!(run(api, &format!("dataset cat {file}"), 0, ""), contents);
     }
     run(api, "dataset cat d@3:3", 1, "no copy");
-    promised("ownership/repeatable");
     run(api, "storage adopt disk", 1, "0 copies adopted, 5 known already");
 
-    promised("ownership/merging");
     api.s3_storage("bucket", "a", "lake/copies", &minio);
     run(api, "storage adopt bucket", 0, "2 copies adopted");
     run(api, "dataset rescan moved", 0, "");
     run(api, "dataset cat moved:file", 0, "production");
 
-    promised("ownership/adopted-claims");
     fs::rename(folder.join("away"), &source).unwrap();
     for storage in ["disk", "bucket"] {
         let output = run(api, &format!("sync d --to {storage} --wait"), 0, "is up to date");

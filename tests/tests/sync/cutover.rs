@@ -12,6 +12,8 @@ fn status(api: &Api) -> Value {
     api.get("dataset", "d").unwrap()["status"].take()
 }
 
+// Promise: sync/old-source
+// Promise: sync/undo
 #[test]
 fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     let up = Up::start(1, &["a"]);
@@ -42,6 +44,8 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     assert_eq!(status(api)["files"], 1);
 }
 
+// Promise: sync/patterns
+// Promise: sync/same-files
 #[test]
 fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     let up = Up::start(1, &["a"]);
@@ -77,6 +81,10 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     run(api, "dataset set-source d --follow-links", 0, "the other settings apply after");
 }
 
+// Promise: sync/left-out
+// Promise: tables/absolute-paths
+// Promise: tables/named-first
+// Promise: tables/relocation
 #[test]
 fn what_cannot_move_needs_consent() {
     let up = Up::start(1, &["a"]);
@@ -113,6 +121,7 @@ fn what_cannot_move_needs_consent() {
     assert!(said.contains("the Iceberg tables in \"t\""), "{said}");
 }
 
+// Promise: sync/read-source
 #[test]
 fn reading_the_source_carries_over_changed_tags() {
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());

@@ -30,6 +30,7 @@ fn copies_stay_until_the_source_or_another_copy_is_checked() {
     assert!(!mirror.join("3").exists());
 }
 
+// Promise: sync/in-status
 #[test]
 fn a_mirror_that_is_the_source_is_never_removed() {
     let up = Up::start(1, &["a"]);

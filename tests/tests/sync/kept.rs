@@ -75,6 +75,8 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     assert_eq!(used(), before - SIZE as u64);
 }
 
+// Promise: sync/last-copy
+// Promise: sync/set-aside
 #[test]
 fn a_tag_outlasts_ten_syncs_to_a_directory_and_the_source() {
     let up = Up::start(1, &["a"]);
@@ -92,6 +94,7 @@ fn a_tag_outlasts_ten_syncs_to_a_bucket_and_the_source() {
     });
 }
 
+// Promise: sync/handover
 #[test]
 fn a_replaced_home_hands_over_what_differs_or_stays() {
     let up = Up::start(1, &["a", "b"]);
@@ -119,6 +122,8 @@ fn a_replaced_home_hands_over_what_differs_or_stays() {
     run(api, "dataset cat d:2", 0, "EDITED");
 }
 
+// Promise: sync/chosen-version
+// Promise: sync/lost-files
 #[test]
 fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     let up = Up::start(1, &["a"]);
@@ -162,6 +167,8 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     assert_eq!(bytes_below(&up.folder().join("one")), 0);
 }
 
+// Promise: sync/not-kept
+// Promise: sync/rolled-back
 #[test]
 fn a_rollback_holds_through_syncs_and_a_cutover_names_the_tags_at_risk() {
     let up = Up::start(1, &["a"]);

@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 
 use super::run;
@@ -21,10 +20,10 @@ fn name_ends(api: &Api, old: &MemoryS3, new: &MemoryS3) {
     run(api, &format!("dataset create d --source s3://old {at_old}"), 0, "");
 }
 
+// Promise: sync/copy-while-listing
+// Promise: sync/resumed-listing
 #[test]
 fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
-    promised("sync/copy-while-listing");
-    promised("sync/resumed-listing");
     let listings = Arc::new(Mutex::new(Vec::new()));
     let asked = listings.clone();
     let old = MemoryS3::start_with_gate(move |request| {
@@ -70,9 +69,9 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     assert_eq!(new.get_object("new", &theirs).unwrap(), "theirs");
 }
 
+// Promise: sync/short-stop
 #[test]
 fn a_cutover_lists_once_if_the_writers_have_stopped() {
-    promised("sync/short-stop");
     let (up, old, new) = (Up::start(1, &["a"]), MemoryS3::start(), MemoryS3::start());
     let api = &up.api;
     old.generate("old", 52_000, key, b"1");

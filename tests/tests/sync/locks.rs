@@ -2,7 +2,6 @@
 
 use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 
 use super::run;
@@ -13,10 +12,11 @@ const HOLD: &str = "x-amz-object-lock-legal-hold";
 const CLASS: &str = "x-amz-storage-class";
 const WITH_LOCKS: [(&str, &str); 1] = [("x-amz-bucket-object-lock-enabled", "true")];
 
+// Promise: sync/classes
+// Promise: sync/forgotten-locks
+// Promise: sync/locks
 #[test]
 fn locks_and_classes_are_kept_once_the_copy_is_verified() {
-    promised("sync/locks");
-    promised("sync/classes");
     let (up, old, new) = (Up::start(1, &["a"]), Minio::start(), Minio::start());
     let api = &up.api;
     old.put_with("old", &WITH_LOCKS, b"");

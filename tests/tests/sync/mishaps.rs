@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_tests::federation::{DEADLINE, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use jiff::{SignedDuration, Timestamp};
@@ -24,9 +23,10 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
     String::from_utf8(found).unwrap().lines().map(PathBuf::from).collect()
 }
 
+// Promise: protection/broken
+// Promise: protection/lost-files
 #[test]
 fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
-    promised("protection/lost-files");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "protect d --copies 2 --wait", 0, "");
@@ -41,7 +41,6 @@ fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     let output = run(api, &format!("dataset cp d@1 {}/rescued", folder.display()), 1, "1 file could not be read");
     assert!(output.contains("lost: file \"0\""), "{output}");
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("rescued")), "");
-    promised("protection/broken");
     run(api, "verify d", 1, "has lost files of version 1");
     until_risk(api, "no copy has all files of the restore point of version 1");
     run(api, "dataset versions d@1", 0, "incomplete");
@@ -55,9 +54,9 @@ fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     assert_eq!(run(api, "dataset cat d@2:0", 0, ""), "ransom");
 }
 
+// Promise: protection/former-source
 #[test]
 fn a_second_cutover_leaves_the_damaged_source_alone() {
-    promised("protection/former-source");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "protect d --copies 2 --wait", 0, "");
@@ -77,9 +76,9 @@ fn a_second_cutover_leaves_the_damaged_source_alone() {
     assert_eq!(tree::difference(&folder.join("two/d"), &folder.join("one/d")), "");
 }
 
+// Promise: protection/allow-loss
 #[test]
 fn the_last_copy_of_a_version_goes_only_on_request() {
-    promised("protection/allow-loss");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "protect d --copies 2 --wait", 0, "");
@@ -93,9 +92,9 @@ fn the_last_copy_of_a_version_goes_only_on_request() {
     assert!(!folder.join("one/d/0").exists());
 }
 
+// Promise: protection/expiry
 #[test]
 fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
-    promised("protection/expiry");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "protect d --copies 1 --to one --keep 10s --wait", 0, "");
@@ -110,9 +109,10 @@ fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
     until_rows(api, "select count(*) from versions where restore_point", &["0"]);
 }
 
+// Promise: protection/erase
+// Promise: protection/times
 #[test]
 fn one_file_is_found_brought_back_and_erased() {
-    promised("protection/times");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     fs::create_dir(source.join("people")).unwrap();
@@ -139,7 +139,6 @@ fn one_file_is_found_brought_back_and_erased() {
     let read = |path| fs::read_to_string(folder.join(path)).unwrap();
     assert_eq!([read("d/0"), read("d/people/passport")], ["edited", "private, first"]);
 
-    promised("protection/erase");
     run(api, "dataset versions d:people --erase --dry-run", 0, " (v1)");
     assert_eq!(files_with(&folder.join("one"), "private, ").len(), 2);
     copy_tree(&folder.join("one/.fluvial-versions"), &folder.join("snapshot"));
@@ -162,9 +161,10 @@ fn one_file_is_found_brought_back_and_erased() {
     assert_eq!(read("one/d/0"), "file 0");
 }
 
+// Promise: protection/at-risk
+// Promise: protection/busy
 #[test]
 fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
-    promised("protection/busy");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     let rested = vec![1; 30 << 20];
@@ -190,9 +190,9 @@ fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
     assert_eq!(tree::difference(&source, &folder.join("two/d")), "");
 }
 
+// Promise: protection/attributes
 #[test]
 fn copies_in_buckets_keep_the_attributes_of_objects() {
-    promised("protection/attributes");
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());
     let api = &up.api;
     ["source", "remote", "spare"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
@@ -222,9 +222,9 @@ fn copies_in_buckets_keep_the_attributes_of_objects() {
     assert!(minio.tags("spare", "d/b").contains("vision"));
 }
 
+// Promise: protection/repair
 #[test]
 fn a_rule_repairs_an_object_that_has_rotted_on_the_disk_of_its_store() {
-    promised("protection/unreadable-object");
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());
     let (api, source, large) = (&up.api, small_dataset(&up.api, up.folder()), tree::bytes(1, 1 << 20));
     fs::write(source.join("large"), &large).unwrap();
@@ -241,6 +241,7 @@ fn a_rule_repairs_an_object_that_has_rotted_on_the_disk_of_its_store() {
     assert!(minio.get_object("far", "d/large") == large);
 }
 
+// Promise: protection/source-lost
 #[test]
 fn a_cutover_to_an_older_copy_repairs_it_and_keeps_the_later_version() {
     let up = Up::start(1, &["a"]);

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::owners::{assert_same, fill, shell_in};
-use fluvial_tests::promise::promised;
 
 use super::run;
 
@@ -20,10 +19,10 @@ fn volume(up: &Up) -> PathBuf {
     source
 }
 
+// Promise: sync/owners
+// Promise: sync/owners-allowed
 #[test]
 fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
-    promised("sync/owners");
-    promised("sync/owners-allowed");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = volume(&up);
@@ -54,9 +53,9 @@ fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
     run(api, "verify d", 0, "");
 }
 
+// Promise: sync/owners-in-buckets
 #[test]
 fn owners_pass_through_a_bucket_and_missing_ones_fail_the_sync() {
-    promised("sync/owners-in-buckets");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = volume(&up);

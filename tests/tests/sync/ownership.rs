@@ -8,7 +8,6 @@ use std::process::Command;
 use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Process, Up, stdout_of};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::proxy::Proxy;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -31,9 +30,10 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
     run(api, &format!("{line} --keep-last 1 --wait"), code, expected);
 }
 
+// Promise: ownership/overlap
+// Promise: ownership/removal
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {
-    promised("ownership/overlap");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     files(&folder.join("one/sales"), "production");
@@ -52,7 +52,6 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     assert_eq!(read(&folder.join("sales/0")), "production");
 
     // The files have moved to the mirror, and a link stands in their place. One refusal keeps the other dataset's copy too.
-    promised("ownership/removal");
     run(api, "sync d --to two --wait", 0, "");
     run(api, "sync sales --to two --wait", 0, "");
     fs::remove_dir_all(&source).unwrap();
@@ -70,9 +69,9 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     assert!(!folder.join("two/.fluvial-versions/claims/sales").exists());
 }
 
+// Promise: sync/last-copy
 #[test]
 fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
-    promised("sync/last-copy");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     api.path_storage("three", "a", &folder.join("three"));
@@ -87,9 +86,9 @@ fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
     run(api, "dataset cat d@paper:3", 0, "file 3");
 }
 
+// Promise: ownership/buckets
 #[test]
 fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_requests() {
-    promised("ownership/buckets");
     let (up, old, new) = (Up::start(1, &["a"]), Minio::start(), Minio::start());
     let (api, line) = (&up.api, Proxy::start(&new.endpoint));
     [&old, &new].iter().for_each(|minio| minio.create_bucket("lake"));
@@ -101,7 +100,6 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
 
     api.s3_storage_at("new", "a", "lake", &new, &line.endpoint);
     run(api, "sync d --to new --path data --wait", 0, "4 added");
-    promised("ownership/cost");
     api.until_described("d");
     line.take_requests();
     run(api, "sync d --to new --wait", 0, "4 unchanged");
@@ -120,9 +118,9 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     assert_eq!((old.keys("lake").len(), new.all_keys("lake")), (4, vec![]));
 }
 
+// Promise: ownership/claims
 #[test]
 fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
-    promised("ownership/claims");
     let (first, second) = (Up::start(1, &["a"]), Up::start(1, &["a"]));
     let (source, mirror) = (small_dataset(&first.api, first.folder()), first.folder().join("one/d"));
     run(&first.api, "sync d --to one --wait", 0, "");
@@ -145,9 +143,11 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
     assert_eq!(read(&first.folder().join("two/d/0")), "production");
 }
 
+// Promise: ownership/restored-hub
+// Promise: ownership/retention
+// Promise: ownership/take-over
 #[test]
 fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
-    promised("ownership/restored-hub");
     let mut federation = Federation::start(1, &["a"]);
     let folder = federation.folder().to_owned();
     let api = &Api { kubeconfig: federation.api.kubeconfig.clone() };
@@ -226,9 +226,9 @@ fn on_machine_of(member: &Process, script: &str) {
     stdout_of(Command::new("nsenter").args(["-m", "-t", &pid, "sh", "-c", script]).output().unwrap()).unwrap();
 }
 
+// Promise: ownership/folders
 #[test]
 fn folder_stays_with_its_machine_and_its_file_system() {
-    promised("ownership/folders");
     // With a relay, b would read the folder through a, and never try its own.
     let federation = Federation::start_with(1, &[], &["--relay-limit=off"]);
     let (api, a, _b) = (&federation.api, member_apart(&federation, "a"), member_apart(&federation, "b"));
@@ -252,6 +252,7 @@ fn folder_stays_with_its_machine_and_its_file_system() {
     run(api, "sync d --to st --wait", 0, "4 added");
 }
 
+// Promise: ownership/take-over
 #[test]
 fn a_follower_takes_a_copy_over_only_in_its_first_pass() {
     let up = Up::start(1, &["a"]);

@@ -4,7 +4,6 @@ use std::fs;
 
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
 
@@ -18,9 +17,10 @@ fn follow_advice(api: &Api, message: &str) {
     run(api, advice.unwrap_or_else(|| panic!("no advice in {message}")), 0, "");
 }
 
+// Promise: protection/foreign-files
+// Promise: protection/paths
 #[test]
 fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
-    promised("protection/paths");
     let up = Up::start(1, &["a"]);
     let minio = Minio::start();
     let api = &up.api;
@@ -55,6 +55,9 @@ fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
     assert_eq!(surplus.trim(), "");
 }
 
+// Promise: protection/foreign-files
+// Promise: protection/paths
+// Promise: protection/stalled
 #[test]
 fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() {
     let up = Up::start(1, &["a"]);
@@ -65,7 +68,6 @@ fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() 
     run(api, &format!("protect d --to {}/d", one.display()), 0, "1 copy");
     assert_eq!(tree::difference(&source, &one.join("d")), "");
 
-    promised("protection/stalled");
     fs::create_dir(one.join("taken")).unwrap();
     fs::write(one.join("taken/3"), "not ours").unwrap();
     let patch = r#"{"spec": {"storages": {"paths": {"one": "taken"}}}}"#;
@@ -77,10 +79,10 @@ fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() 
     assert_eq!(tree::difference(&source, &one.join("taken")), "");
 }
 
+// Promise: protection/registered
+// Promise: protection/restored
 #[test]
 fn a_rule_takes_neither_a_registered_storage_nor_a_restored_copy() {
-    promised("protection/registered");
-    promised("protection/restored");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let folder = up.folder();
@@ -101,10 +103,10 @@ fn a_rule_takes_neither_a_registered_storage_nor_a_restored_copy() {
     run(api, "protect d --to one --to two --to public --wait", 0, "3 copies");
 }
 
+// Promise: protection/changes
+// Promise: protection/shortening
 #[test]
 fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
-    promised("protection/changes");
-    promised("protection/shortening");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = small_dataset(api, up.folder());
@@ -128,6 +130,7 @@ fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
     assert_eq!(column(api, points), ["2"]);
 }
 
+// Promise: protection/changes
 #[test]
 fn the_filter_of_a_protected_folder_stays() {
     let up = Up::start(1, &["a"]);
@@ -143,6 +146,7 @@ fn the_filter_of_a_protected_folder_stays() {
     assert!(folder.join("disk/work/text").exists() && !folder.join("disk/work/key").exists());
 }
 
+// Promise: protection/foreign-files
 #[test]
 fn a_copy_that_another_tool_made_is_taken_over_only_if_it_is_equal() {
     let up = Up::start(1, &["a"]);

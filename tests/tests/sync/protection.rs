@@ -5,7 +5,6 @@ use std::path::Path;
 
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
@@ -31,6 +30,9 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
     run(api, &format!("storage create {name} --cluster a --uri {}/{name} {more}", folder.display()), 0, "created");
 }
 
+// Promise: protection/follows
+// Promise: protection/removal
+// Promise: protection/repair
 #[test]
 fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     let up = Up::start(1, &["a"]);
@@ -40,7 +42,6 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     priced_storage(api, folder, "full", "--cloud y --price-per-gb-month 0.001 --capacity 10");
     priced_storage(api, folder, "dear", "--cloud z --price-per-gb-month 0.05");
 
-    promised("protection/choice");
     let rule = "protect d --spread-by cloud --interval 1s --copies";
     let plan = run(api, &format!("{rule} 2 --dry-run"), 0, "not chosen: full: it has no room");
     assert!(
@@ -57,13 +58,11 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     assert_eq!(column(api, kept), ["cheap", "dear", "one"]);
     run(api, "delete storage cheap --remove-copies", 1, "rule d keeps its copy in cheap");
 
-    promised("protection/follows");
     fs::write(folder.join("third"), "third").unwrap();
     fs::rename(folder.join("third"), source.join("1")).unwrap();
     until_file(&folder.join("cheap/d/1"), "third");
     until_file(&folder.join("dear/d/1"), "third");
 
-    promised("protection/damage");
     // All files change at once. A scan that saw only a few of the changes would let one pass copy all of them.
     let encrypted = folder.join("encrypted");
     fs::create_dir(&encrypted).unwrap();
@@ -87,7 +86,6 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     until_file(&folder.join("dear/d/9"), "ransom");
     until_rows(api, AT_RISK, &[]);
 
-    promised("protection/repair");
     fs::remove_dir_all(folder.join("dear/d")).unwrap();
     until_file(&folder.join("dear/d/9"), "ransom");
     until_rows(api, AT_RISK, &[]);
@@ -95,7 +93,6 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     run(api, &format!("{rule} 2 --verify-every 2s"), 0, "configured");
     until_file(&folder.join("cheap/d/5"), "ransom");
 
-    promised("protection/removal");
     run(api, &format!("{rule} 3 --verify-every= --wait"), 1, "only 2 of 3 copies have a Storage");
     run(api, &format!("{rule} 1 --wait"), 0, "1 copy of version");
     until_rows(api, HOMES, &["d cheap Ready", "d one Ready"]);
@@ -106,9 +103,10 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     assert_eq!(column(api, HOMES), ["d cheap Ready", "d one Ready"]);
 }
 
+// Promise: protection/drain
+// Promise: protection/set
 #[test]
 fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
-    promised("protection/drain");
     let (up, mut minio) = (Up::start(1, &["a", "b"]), Minio::start());
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "delete storage two", 0, "");
@@ -125,7 +123,6 @@ fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
     assert_eq!(fs::read_dir(folder.join("one/d")).unwrap().count(), 0);
     run(api, "delete storage one", 0, "");
 
-    promised("protection/set");
     minio.rotate_key();
     run(api, &format!("storage set new --cluster b {}", s3_options(&minio).join(" ")), 0, "configured");
     until_rows(api, "select cluster || ' ' || state from homes", &["b Ready"]);
@@ -133,9 +130,10 @@ fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
     assert_eq!(minio.get_object("new", "d/0"), b"second");
 }
 
+// Promise: protection/absent
+// Promise: protection/passes
 #[test]
 fn migration_reads_the_source_when_the_copy_does_not_answer() {
-    promised("protection/passes");
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());
     let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
     minio.create_bucket("far");
@@ -145,16 +143,19 @@ fn migration_reads_the_source_when_the_copy_does_not_answer() {
     run(api, "migrate d --to one --wait --timeout 60s", 0, "complete and verified");
     assert_eq!(tree::difference(&source, Path::new(api.home("d", "one").strip_prefix("file://").unwrap())), "");
 
-    promised("protection/absent");
     until_rows(api, HOMES, &["d far Unreachable", "d one Ready"]);
     assert_eq!(column(api, "select state from storages where name = 'far'"), ["Unreachable"]);
     minio.resume();
     until_rows(api, HOMES, &["d far Ready", "d one Ready"]);
 }
 
+// Promise: ownership/new-tags
+// Promise: protection/at-risk
+// Promise: protection/choice
+// Promise: protection/return
+// Promise: protection/source-lost
 #[test]
 fn a_cloud_is_lost_with_its_agent_and_its_bucket() {
-    promised("protection/replacement");
     let (mut fleet, east, others) = (Federation::start(1, &["east", "west"]), Minio::start(), Minio::start());
     let (api, disk) = (fleet.api.clone(), fleet.folder().join("disk"));
     let api = &api;
@@ -190,17 +191,14 @@ fn a_cloud_is_lost_with_its_agent_and_its_bucket() {
 
     fleet.kill_member("east");
     east.hang();
-    promised("ownership/new-tags");
     run(api, "dataset tag safe late", 0, "the tag is not yet recorded in east");
     let healed = "select dataset || ' ' || storage from copies where dataset = 'safe' and kind = 'mirror' and state = 'Ready' order by 1";
     until_rows(api, healed, &["safe north", "safe west"]);
     until_rows(api, AT_RISK, &["disk", "gone"]);
     api.wait_until("datamigrate", "follower", "/status/problem/reason", |reason| reason == "AgentUnreachable");
 
-    promised("sync/source-gone");
     run(api, "sync gone --to south --allow-stale --wait --timeout 30s", 0, "1 added");
 
-    promised("protection/source-lost");
     run(api, "cutover safe --source-lost", 1, "its source can be listed");
     run(api, "cutover --source-lost --cluster east", 1, "run the command again with --yes");
     run(api, "cutover --source-lost --cluster east --yes --parallelism 3", 0, "2 of 2 datasets");

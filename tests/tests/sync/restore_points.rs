@@ -8,7 +8,6 @@ use std::process::Command;
 use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::federation::{Api, DEADLINE, Federation, Up, stdout_of};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -50,9 +49,14 @@ pub(super) fn rot(path: &Path) {
     fs::File::open(path).unwrap().set_modified(time).unwrap();
 }
 
+// Promise: protection/going-back
+// Promise: protection/restore-points
+// Promise: protection/shortening
+// Promise: protection/source-lost
+// Promise: protection/thinning
+// Promise: protection/undo
 #[test]
 fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
-    promised("protection/restore-points");
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     minio.create_bucket("far");
@@ -74,7 +78,6 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     let versions = run(api, "dataset versions d", 0, "restore point until");
     assert!(versions.contains("restore points and tagged versions take"), "{versions}");
 
-    promised("protection/going-back");
     assert_eq!(api.fluvial(&["dataset", "cat", &format!("d@{before}:0")]).unwrap(), "an ordinary edit");
     run(api, "cutover d@yesterday --to one --source-lost", 1, "has no version from");
     run(api, "cutover d --source-lost", 1, "name the version to go back to");
@@ -87,7 +90,6 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("two/d")), "");
     assert_eq!(minio.get_object("far", "d/9"), b"file 9");
 
-    promised("protection/undo");
     fs::write(folder.join("one/d/new"), "written since").unwrap();
     follow(api);
     run(api, "cutover d --undo --max-delete 20 --dry-run", 0, "is kept with the tag before-undo-");
@@ -99,9 +101,11 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     until_rows(api, "select count(*) from versions where restore_point", &["1"]);
 }
 
+// Promise: ownership/unmounted
+// Promise: protection/absent
+// Promise: protection/damage
 #[test]
 fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_removed() {
-    promised("protection/damage");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     set_storage(api, "one", &json!({ "checkEvery": "1s" }));
@@ -116,7 +120,6 @@ fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_rem
     until_risk(api, "if the change is meant");
     assert!(!folder.join("two/d/0").exists());
 
-    promised("ownership/unmounted");
     run(api, "sync d --to one --wait", 1, "mount its volume");
     assert_eq!(fs::read_dir(folder.join("one")).unwrap().count(), 0);
     fs::remove_dir_all(folder.join("one")).unwrap();
@@ -129,9 +132,10 @@ fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_rem
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("two/d")), "");
 }
 
+// Promise: protection/tags
+// Promise: sync/covered
 #[test]
 fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
-    promised("protection/tags");
     let up = Up::start(1, &["a", "b"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     api.path_storage("far", "b", &folder.join("far"));
@@ -153,7 +157,6 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     assert!(fs::read(folder.join("old/large")).unwrap() == large);
 
     // No pass ever sees exactly the tagged version, since the dataset keeps growing.
-    promised("sync/covered");
     run(api, "delete copyrule d --wait", 0, "");
     fs::write(source.join("added"), "first").unwrap();
     run(api, "dataset rescan d --wait", 0, "");
@@ -166,9 +169,10 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     assert_eq!(run(api, "dataset cat d@grown:added", 0, ""), "first");
 }
 
+// Promise: protection/lost-files
+// Promise: protection/per-file
 #[test]
 fn one_bad_file_costs_one_file() {
-    promised("protection/per-file");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     fs::write(source.join("large"), vec![7; 20_000_000]).unwrap();
@@ -190,9 +194,9 @@ fn one_bad_file_costs_one_file() {
     assert_eq!(run(api, "dataset cat d:0", 0, ""), "second");
 }
 
+// Promise: protection/last-copy
 #[test]
 fn a_drain_stops_at_a_version_that_it_cannot_move() {
-    promised("protection/last-copy");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "sync d --to one --wait", 0, "");
@@ -203,9 +207,10 @@ fn a_drain_stops_at_a_version_that_it_cannot_move() {
     assert_eq!(fs::read_to_string(folder.join("one/d/9")).unwrap(), "file 9");
 }
 
+// Promise: protection/returned
+// Promise: protection/room
 #[test]
 fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
-    promised("protection/returned");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     set_storage(api, "two", &json!({ "checkEvery": "1s" }));
@@ -221,7 +226,6 @@ fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
     until_file(&folder.join("two/d/0"), "second");
     follow(api);
 
-    promised("protection/room");
     run(api, "protect d --copies 1 --to one", 0, "the rule removes its copy in two");
     until_rows(api, HOMES, &["d one Ready"]);
     set_storage(api, "one", &json!({ "capacityBytes": 75 }));
@@ -243,9 +247,9 @@ fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
     until_file(&folder.join("one/d/moved/0"), "third");
 }
 
+// Promise: ownership/catching-up
 #[test]
 fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
-    promised("ownership/catching-up");
     let mut federation = Federation::start(1, &["a"]);
     let folder = federation.folder().to_owned();
     let api = &Api { kubeconfig: federation.api.kubeconfig.clone() };
@@ -283,9 +287,9 @@ fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
     until_file(&folder.join("two/d/1"), "after the loss");
 }
 
+// Promise: ownership/chains
 #[test]
 fn a_mirror_is_kept_up_to_date_for_a_dataset_that_was_made_on_it() {
-    promised("ownership/chains");
     let up = Up::start(1, &["a"]);
     let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
     run(api, "sync d --to one --wait", 0, "");

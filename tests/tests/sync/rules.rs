@@ -8,6 +8,7 @@ use fluvial_tests::tree;
 use super::{run, small_dataset};
 use crate::bad_input::Tmpfs;
 
+// Promise: sync/takeover
 #[test]
 fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {
     let up = Up::start(1, &["a"]);
@@ -26,6 +27,7 @@ fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {
     run(api, "sync d --to one --allow-empty --wait", 0, "10 removed");
 }
 
+// Promise: sync/slow-removal
 #[test]
 fn a_follower_of_two_targets_counts_its_removals_over_passes() {
     let up = Up::start(1, &["a"]);
@@ -43,6 +45,8 @@ fn a_follower_of_two_targets_counts_its_removals_over_passes() {
     assert!(["one/d/5", "two/d/5"].iter().all(|path| up.folder().join(path).exists()));
 }
 
+// Promise: sync/collection
+// Promise: sync/delete-before
 #[test]
 fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {
     let up = Up::start(1, &["a"]);

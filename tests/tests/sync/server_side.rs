@@ -5,7 +5,6 @@ use std::fs;
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::Value;
@@ -51,9 +50,9 @@ fn assert_all_copies_have_version(api: &Api, version: u64, digested: bool) {
     assert!(status["homes"].as_array().unwrap().iter().all(|home| home["root"] == status["root"]), "{status}");
 }
 
+// Promise: sync/server-side
 #[test]
 fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
-    promised("sync/server-side");
     let store = Store::start();
     let (api, minio) = (&store.up.api, &store.minio);
     run(api, "sync d --to one --dry-run", 0, "with --server-side, it copies up to 2.00MiB by itself");
@@ -84,9 +83,10 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
     assert_eq!(fs::read(store.up.folder().join("disk/d/large-0")).unwrap(), tree::bytes(0, LARGE));
 }
 
+// Promise: sync/later-digests
+// Promise: sync/missing-digests
 #[test]
 fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_damage_without_them() {
-    promised("sync/missing-digests");
     let store = Store::start();
     let (api, minio) = (&store.up.api, &store.minio);
     run(api, "sync d --to one --server-side --wait", 0, "3 added");
@@ -106,6 +106,8 @@ fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_da
     run(api, "verify d", 0, "");
 }
 
+// Promise: sync/missing-digests
+// Promise: sync/server-side
 #[test]
 fn a_server_side_rule_keeps_restore_points_in_both_copies() {
     let store = Store::start();

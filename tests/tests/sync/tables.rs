@@ -5,7 +5,6 @@ use std::path::Path;
 
 use fluvial_tests::federation::{DEADLINE, Up};
 use fluvial_tests::mount::Mounted;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
@@ -16,9 +15,9 @@ fn write(folder: &Path, path: &str, text: &str) {
     fs::write(folder.join(path), text).unwrap();
 }
 
+// Promise: tables/foreign-files
 #[test]
 fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
-    promised("tables/foreign-files");
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     for (folder, path) in [(&source, "out/part-new"), (&source, "out/_SUCCESS"), (&mirror, "out/day=1/part-old")] {
@@ -41,9 +40,10 @@ fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
     assert!(mirror.join("theirs/file").exists());
 }
 
+// Promise: tables/doubtful
+// Promise: tables/vacuum
 #[test]
 fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
-    promised("tables/vacuum");
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     let parts = || (0..40).map(|number| format!("t/part-{number}"));
@@ -69,6 +69,7 @@ fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
     });
 }
 
+// Promise: protection/damage
 #[test]
 fn a_rule_follows_the_vacuum_of_a_table() {
     let up = Up::start(1, &["a"]);
@@ -91,9 +92,9 @@ fn a_rule_follows_the_vacuum_of_a_table() {
     }
 }
 
+// Promise: tables/hints
 #[test]
 fn a_hint_that_was_replaced_at_the_source_is_missing_and_not_unreadable() {
-    promised("tables/hints");
     let up = Up::start(1, &["a"]);
     let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
     for path in ["t/_delta_log/0.json", "t/_delta_log/_last_checkpoint"] {

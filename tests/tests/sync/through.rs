@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
@@ -45,11 +44,11 @@ fn wire_and_saved(api: &Api, operation: &str) -> [u64; 2] {
     ["wire_bytes", "saved_bytes"].map(|column| rows[0][column].as_u64().unwrap())
 }
 
+// Promise: migrations/relay-savings
+// Promise: routes/through
+// Promise: routes/through-suggested
 #[test]
 fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
-    promised("routes/through");
-    promised("routes/through-suggested");
-    promised("migrations/relay-savings");
     let (old, new) = (MemoryS3::start(), MemoryS3::start());
     let up = two_clouds(&old, &new.endpoint());
     let api = &up.api;
@@ -74,10 +73,10 @@ fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
     run(api, "cutover noise --to new --through near", 0, "source and copy are equal");
 }
 
+// Promise: migrations/relay-savings
 #[test]
 fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     const SIZE: u64 = 20 << 20;
-    promised("migrations/relay-savings");
     let has_all_parts = Arc::new(AtomicBool::new(false));
     let is_open = Arc::new(AtomicBool::new(false));
     let gate = (has_all_parts.clone(), is_open.clone());
@@ -103,9 +102,9 @@ fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     assert!(wire < SIZE && saved == 0, "{wire} on the wire, {saved} saved");
 }
 
+// Promise: routes/through-several
 #[test]
 fn a_rule_relays_only_to_the_storages_of_other_clusters() {
-    promised("routes/through-several");
     let (old, new) = (MemoryS3::start(), MemoryS3::start());
     let up = two_clouds(&old, &new.endpoint());
     let (api, at_new) = (&up.api, MemoryS3::options(&new.endpoint()).join(" "));

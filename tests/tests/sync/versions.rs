@@ -8,6 +8,8 @@ use fluvial_tests::federation::Up;
 
 use super::{run, small_dataset, states};
 
+// Promise: sync/covered
+// Promise: sync/not-kept
 #[test]
 fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     let up = Up::start(1, &["a"]);
@@ -28,6 +30,7 @@ fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     });
 }
 
+// Promise: datasets/diff
 #[test]
 fn a_diff_shows_a_renamed_file_as_one_change_unless_it_is_told_not_to() {
     let up = Up::start(1, &["a"]);
@@ -40,6 +43,8 @@ fn a_diff_shows_a_renamed_file_as_one_change_unless_it_is_told_not_to() {
     assert_eq!(run(api, "dataset diff d@1 d@2 --no-renames", 0, ""), "- 1\n+ moved\n");
 }
 
+// Promise: sync/repair
+// Promise: sync/verify
 #[test]
 fn verify_ignores_modes_and_times_and_a_sync_repairs_a_damaged_copy() {
     let up = Up::start(1, &["a"]);

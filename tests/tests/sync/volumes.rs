@@ -15,6 +15,9 @@ use super::run;
 use super::writers::write_during;
 use crate::volumes::driver;
 
+// Promise: writable-mounts/breaks-mount
+// Promise: writable-mounts/hold
+// Promise: writable-mounts/unconfirmed-writers
 #[tokio::test(flavor = "multi_thread")]
 async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
     let (minio, mut federation) = (Minio::start(), Federation::start(1, &[]));

@@ -29,6 +29,9 @@ pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
     })
 }
 
+// Promise: writable-mounts/after-cutover
+// Promise: writable-mounts/hold-end
+// Promise: writable-mounts/writable-sources
 #[test]
 fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
     let (up, minio) = (Up::start(1, &["a"]), Minio::start());
@@ -59,6 +62,9 @@ fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
     mounted.end(api);
 }
 
+// Promise: writable-mounts/hold
+// Promise: writable-mounts/hold-end
+// Promise: writable-mounts/unconfirmed-writers
 #[test]
 fn writers_are_given_back_when_a_cutover_does_not_finish() {
     let up = Up::start(1, &["a"]);
@@ -87,6 +93,7 @@ fn writers_are_given_back_when_a_cutover_does_not_finish() {
     [busy, idle].into_iter().for_each(|mounted| mounted.end(api));
 }
 
+// Promise: writable-mounts/breaks-mount
 #[test]
 fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
     let (up, minio) = (Up::start(1, &["a", "b"]), Minio::start());

@@ -2,13 +2,11 @@
 
 use std::fs;
 
-use fluvial_tests::promise::promised;
 use serde_json::json;
 
 use super::fleet::{Fleet, TEAM, bind_dataset, claim_dataset, private_bucket, run_pod, until_status};
 
 pub fn a_writable_dataset_of_a_is_read_only_in_b_and_says_why(fleet: &Fleet) {
-    promised("clusters/relays-only-read");
     let mount = private_bucket(&fleet.a, "outputs", "written in a");
     bind_dataset(&fleet.a, "outputs", &json!({ "mounts": [mount], "accessModes": ["ReadWriteMany"] }));
 

@@ -1,12 +1,10 @@
 //! An operation that is created in a cluster waits for what only an administrator can provide.
 
-use fluvial_tests::promise::promised;
 use serde_json::json;
 
 use super::fleet::{Fleet, TEAM, apply, until_status};
 
 pub fn a_migration_waits_for_its_storage_and_one_grant(fleet: &Fleet) {
-    promised("kubernetes/operations-wait");
     let until_waiting_for = |cause: &str| {
         let status = until_status(&fleet.a, "datamigrates", "early", |status| status.to_string().contains(cause));
         assert_eq!(status["phase"], "Pending", "{status}");

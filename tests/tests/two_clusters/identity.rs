@@ -3,14 +3,12 @@
 use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::BUSYBOX;
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::fleet::{Fleet, TEAM, bind_dataset, claim_dataset, private_bucket, run_pod};
 
 pub fn a_job_writes_only_to_the_dataset_that_it_names(fleet: &Fleet) {
-    promised("processes/named-dataset");
     for (site, text) in [(&fleet.a, "of a"), (&fleet.b, "of b")] {
         let mount = private_bucket(site, "twin", text);
         bind_dataset(site, "twin", &json!({ "mounts": [mount], "accessModes": ["ReadWriteMany"] }));
@@ -31,7 +29,6 @@ pub fn a_job_writes_only_to_the_dataset_that_it_names(fleet: &Fleet) {
 }
 
 pub fn a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster(fleet: &Fleet) {
-    promised("kubernetes/detached-sources");
     let admin = |command: &str| fleet.admin.fluvial(&command.split(' ').collect::<Vec<_>>());
     claim_dataset(&fleet.a, "ledger", "of a");
     let store = &fleet.b.store;

@@ -3,7 +3,6 @@
 use std::fs;
 
 use fluvial_tests::federation::DEADLINE;
-use fluvial_tests::promise::promised;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
@@ -25,7 +24,6 @@ pub fn a_pod_in_b_reads_a_claim_of_a(fleet: &Fleet) {
 }
 
 pub fn a_pod_in_b_reads_a_private_bucket_of_a(fleet: &Fleet) {
-    promised("kubernetes/secrets");
     let mount = private_bucket(&fleet.a, "scans", "in a's bucket");
     bind_dataset(&fleet.a, "scans", &json!({ "mounts": [mount] }));
 

@@ -6,7 +6,6 @@ use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::Site;
 use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::owners::{assert_same, fill, shell_in};
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -31,9 +30,6 @@ fn until_no_pod_writes(site: &Site) {
 }
 
 pub fn a_claim_moves_to_b_with_its_owners(fleet: &Fleet) {
-    promised("kubernetes/claim-targets");
-    promised("kubernetes/claim-consent");
-    promised("kubernetes/exporter-as-root");
     let source = fleet.a.claim(TEAM, "home-disk");
     let target = fleet.b.claim(TEAM, "home-disk");
     fill(&source);
@@ -70,7 +66,6 @@ pub fn a_claim_moves_to_b_with_its_owners(fleet: &Fleet) {
 
 pub fn restarts_in_mid_copy_lose_no_finished_file(fleet: &Fleet) {
     const FILES: u64 = 60;
-    promised("kubernetes/claim-restarts");
     let source = fleet.a.claim(TEAM, "big-disk");
     let target = fleet.b.claim(TEAM, "big-disk");
     (0..FILES).for_each(|n| fs::write(source.join(n.to_string()), tree::bytes(n, 512 << 10)).unwrap());
@@ -152,7 +147,6 @@ fn start_application(site: &Site, claim: &str) {
 }
 
 pub fn an_exporter_gives_way_to_the_application_and_to_deletion(fleet: &Fleet) {
-    promised("kubernetes/exporter-gives-way");
     let site = &fleet.a;
     let folder = site.node.path("/var/lib/alone");
     fs::create_dir_all(&folder).unwrap();

@@ -94,6 +94,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: security/terminals
     #[test]
     fn a_log_is_escaped_wherever_it_is_cut() {
         let log = "ü\u{1b}[2J\r\u{202e}\n".as_bytes();

@@ -84,6 +84,7 @@ fn csv_line(cells: [&str; 4]) -> Result<String> {
 mod tests {
     use super::*;
 
+    // Promise: security/csv
     #[test]
     fn names_stay_text_in_csv() {
         assert_eq!(csv_line(["\u{1b}[2J", "a\u{202e}", "-1.5", " -1+1"]).unwrap(), "\\u001b[2J,a\\u202e,-1.5,' -1+1\n");

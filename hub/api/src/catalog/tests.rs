@@ -202,6 +202,7 @@ async fn invalid_sql_error_names_the_problem() {
     }
 }
 
+// Promise: hub-limits/query-limits
 #[tokio::test]
 async fn expensive_query_fails_naming_the_limit() {
     let dir = tempfile::tempdir().unwrap();
@@ -288,6 +289,7 @@ async fn the_schema_lists_every_table() {
     }
 }
 
+// Promise: hub-limits/query-turns
 #[tokio::test]
 async fn two_users_with_many_slow_statements_leave_a_connection_to_others() {
     let dir = tempfile::tempdir().unwrap();
@@ -345,6 +347,7 @@ async fn the_outage_of_a_storage_shows_before_any_dataset_is_written() {
     assert_eq!(rows(datasets).await, before);
 }
 
+// Promise: hub-limits/query-limits
 #[tokio::test]
 async fn values_and_results_stay_within_their_users_memory() {
     let dir = tempfile::tempdir().unwrap();

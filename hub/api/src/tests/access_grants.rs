@@ -26,6 +26,8 @@ async fn grant(hub: &Hub, spec: Value) {
     hub.post(GRANTS, &json!({ "metadata": { "name": "team" }, "spec": spec })).await.ok(201);
 }
 
+// Promise: grants/open
+// Promise: grants/refusals
 #[tokio::test]
 async fn open_warns_only_users_and_stays_deleted() {
     let hub = start(false).await;
@@ -50,6 +52,9 @@ async fn open_warns_only_users_and_stays_deleted() {
     hub.send(by("bob", "PATCH", &format!("{DATASETS}/early"), &adds_nothing)).await.ok(200);
 }
 
+// Promise: grants/labels
+// Promise: grants/refusals
+// Promise: grants/trusted
 #[tokio::test]
 async fn a_user_gets_nothing_that_is_reserved_for_administrators() {
     let hub = start(true).await;
@@ -88,6 +93,7 @@ async fn errors_name_the_grants_and_no_storage_of_others() {
     }
 }
 
+// Promise: grants/own-places
 #[tokio::test]
 async fn a_team_sees_only_its_own_places_and_only_their_listed_fields() {
     let hub = start(true).await;

@@ -11,6 +11,7 @@ async fn apply(hub: &Hub, path: &str, manager: &str, body: &Value) -> Reply {
     hub.call("PATCH", &format!("{path}?fieldManager={manager}"), MEDIA_TYPE, body.to_string()).await
 }
 
+// Promise: hubs/field-owners
 #[tokio::test]
 async fn apply_prunes_its_own_fields_and_conflicts_on_those_of_others() {
     let (hub, path) = (Hub::start().await, format!("{CLUSTERS}/c"));
@@ -46,6 +47,7 @@ async fn apply_prunes_its_own_fields_and_conflicts_on_those_of_others() {
     );
 }
 
+// Promise: hubs/field-owners
 #[tokio::test]
 async fn apply_creates_only_with_the_permission_to_create() {
     let (hub, rbac) = (Hub::start().await, "/apis/rbac.authorization.k8s.io/v1");
@@ -65,6 +67,7 @@ async fn apply_creates_only_with_the_permission_to_create() {
     }
 }
 
+// Promise: hubs/patches
 #[tokio::test]
 async fn scale_changes_only_the_replica_count() {
     let (hub, runtimes) = (Hub::start().await, "/apis/fluvial.io/v1alpha1/namespaces/default/nodecacheruntimes");

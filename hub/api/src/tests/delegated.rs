@@ -21,6 +21,7 @@ async fn allow(hub: &Hub, resource: &str) {
     hub.settled(|rights| rights.policy().rules(ann, "").any(|rule| rule.resources == [resource])).await;
 }
 
+// Promise: security/flow-rights
 #[tokio::test]
 async fn a_flow_is_started_only_with_the_rights_of_its_steps_and_stopped_without() {
     let hub = Hub::with_roles().await;
@@ -103,6 +104,7 @@ async fn the_fleets_keys_need_the_rights_to_both_storages_and_secrets() {
     hub.delete(&system).await.ok(403);
 }
 
+// Promise: hubs/unused-secrets
 #[tokio::test]
 async fn a_secret_that_an_assignment_names_is_not_unused() {
     let hub = Hub::start().await;
@@ -119,6 +121,7 @@ async fn a_secret_that_an_assignment_names_is_not_unused() {
     }
 }
 
+// Promise: hubs/unused-secrets
 #[tokio::test]
 async fn a_secret_that_a_spec_names_is_not_unused() {
     let hub = Hub::start().await;

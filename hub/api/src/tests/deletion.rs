@@ -224,6 +224,7 @@ async fn terminating_namespace_keeps_its_secrets_until_migrations_have_cleaned_u
     assert_eq!(collect_garbage(&hub.state.objects, &SystemClock).await.unwrap().namespaces, 1);
 }
 
+// Promise: hubs/runtimes-go-with-datasets
 #[tokio::test]
 async fn a_runtime_goes_with_its_dataset_unless_something_else_holds_it() {
     let hub = Hub::start().await;

@@ -11,6 +11,7 @@ fn migrate(name: &str, dataset: &str, storage: &str) -> serde_json::Value {
     json!({ "metadata": { "name": name }, "spec": { "from": { "dataset": { "name": dataset } }, "to": { "storage": { "name": storage } } } })
 }
 
+// Promise: hubs/any-order
 #[tokio::test]
 async fn a_storage_waits_for_its_cluster_unless_references_are_required() {
     let hub = Hub::start().await;
@@ -30,6 +31,7 @@ async fn a_storage_waits_for_its_cluster_unless_references_are_required() {
     assert!(refused.message().contains("is being deleted"), "{}", refused.text);
 }
 
+// Promise: hubs/any-order
 #[tokio::test]
 async fn a_migration_needs_its_dataset_and_its_storage() {
     let hub = Hub::start().await;

@@ -42,6 +42,7 @@ pub(super) async fn give(hub: &Hub, namespace: &str, role: &str, user: &str) {
     hub.settled(|rights| may(rights, user, "list", "datasets", namespace)).await;
 }
 
+// Promise: security/permission-changes
 #[tokio::test]
 async fn permission_changes_take_effect_before_the_response() {
     let mut hub = Hub::with_roles().await;
@@ -54,6 +55,7 @@ async fn permission_changes_take_effect_before_the_response() {
     assert!(!may(&hub.rights, "ann", "list", "datasets", "default"));
 }
 
+// Promise: security/permission-changes
 #[tokio::test]
 async fn binding_grants_access_to_its_namespace_until_deleted() {
     let hub = Hub::with_roles().await;
@@ -91,6 +93,7 @@ async fn binding_grants_access_to_its_namespace_until_deleted() {
     assert_eq!(hub.send(by("ann", "GET", DATASETS, &Value::Null)).await.code, 403);
 }
 
+// Promise: security/no-escalation
 #[tokio::test]
 async fn users_cannot_grant_permissions_they_lack() {
     let hub = Hub::with_roles().await;
@@ -146,6 +149,7 @@ async fn users_cannot_grant_permissions_they_lack() {
     assert_eq!(hub.merge(&format!("{bindings}/bob"), &exchanged).await.code, 422);
 }
 
+// Promise: security/default-deny
 #[tokio::test]
 async fn query_returns_only_rows_the_caller_may_list() {
     let hub = Hub::with_roles().await;
@@ -218,6 +222,7 @@ async fn query_returns_only_rows_the_caller_may_list() {
     assert_eq!(ask("cid", "SELECT count(*) AS n FROM clusters").await, (200, json!([{ "n": 1 }])));
 }
 
+// Promise: security/default-deny
 #[tokio::test]
 async fn access_reviews_agree_with_the_rules() {
     let hub = Hub::with_roles().await;
@@ -275,6 +280,7 @@ async fn new_user_is_limited_to_groups_the_creator_may_impersonate() {
         .ok(200);
 }
 
+// Promise: limits/objects
 #[tokio::test(flavor = "multi_thread")]
 async fn quota_holds_under_concurrent_creates() {
     let hub = Hub::start().await;

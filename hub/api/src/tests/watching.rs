@@ -137,6 +137,7 @@ async fn secrets_from_before_a_key_rotation_return_410() {
     assert_eq!((&error["type"], &error["object"]["code"]), (&json!("ERROR"), &json!(410)));
 }
 
+// Promise: hubs/watch
 #[tokio::test]
 async fn watch_from_a_compacted_revision_returns_410() {
     let hub = Hub::start().await;

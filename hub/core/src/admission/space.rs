@@ -65,6 +65,7 @@ mod tests {
     use super::super::common::References;
     use super::*;
 
+    // Promise: hubs/deletion-frees
     #[test]
     fn without_room_work_can_be_stopped_but_not_started() {
         let space = Space::default();

@@ -117,6 +117,7 @@ async fn forward(
 mod tests {
     use super::*;
 
+    // Promise: routes/limit
     #[tokio::test(start_paused = true)]
     async fn connections_share_the_limit_equally() {
         let pacer = Pacer::new(1 << 20);

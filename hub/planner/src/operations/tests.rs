@@ -41,6 +41,8 @@ impl Handler for DataProbe {
     }
 }
 
+// Promise: scheduling/concurrency-limits
+// Promise: scheduling/pause
 #[tokio::test]
 async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     let directory = tempfile::tempdir().unwrap();
@@ -77,6 +79,7 @@ async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     assert!(get("hourly").await.operation_status().unwrap().runs.as_ref().unwrap().next_schedule_time.is_some());
 }
 
+// Promise: scheduling/no-preemption
 #[tokio::test]
 async fn neither_a_lower_limit_nor_a_higher_priority_stops_a_running_operation() {
     let directory = tempfile::tempdir().unwrap();

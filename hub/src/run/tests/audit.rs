@@ -49,6 +49,8 @@ async fn join(hub: &TestHub, token: &str) -> Result<v1::JoinResponse, tonic::Sta
     JoinServiceClient::new(hub.channel(None)).join(request).await.map(tonic::Response::into_inner)
 }
 
+// Promise: security/denials
+// Promise: security/fields
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_denials_and_secret_reads_are_audited_without_values() {
     let hub = TestHub::start().await;
@@ -99,6 +101,8 @@ async fn writes_denials_and_secret_reads_are_audited_without_values() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/atomic-record
+// Promise: security/fields
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_and_certificates_are_audited_without_secrets() {
     let hub = TestHub::start().await;
@@ -135,6 +139,7 @@ async fn tokens_and_certificates_are_audited_without_secrets() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/denials
 #[tokio::test(flavor = "multi_thread")]
 async fn flood_of_denials_is_coalesced() {
     const CALLS: usize = 2000;
@@ -180,6 +185,7 @@ async fn buffered_denials_are_flushed_at_shutdown() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/atomic-record
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_has_its_record_at_its_own_revision_when_it_is_acknowledged() {
     let hub = TestHub::start().await;

@@ -72,6 +72,7 @@ async fn refusal(hub: &TestHub, token: &str, cluster: &str) -> Code {
     join(hub, token, cluster, &KeyPair::generate().unwrap()).await.unwrap_err().code()
 }
 
+// Promise: security/join-token
 #[tokio::test(flavor = "multi_thread")]
 async fn token_is_single_use_but_the_same_key_may_retry() {
     let hub = TestHub::start().await;
@@ -103,6 +104,7 @@ async fn join_without_a_cluster_name_uses_the_tokens_cluster() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/join-token
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_altered_unknown_or_mismatched_token_is_rejected() {
     let hub = TestHub::start().await;

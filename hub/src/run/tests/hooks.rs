@@ -84,6 +84,7 @@ async fn many_notifications_at_once_are_all_answered() {
     hub.hub.shutdown().await;
 }
 
+// Promise: datasets/hook-scope
 #[tokio::test(flavor = "multi_thread")]
 async fn caller_without_the_token_is_rejected_and_learns_nothing() {
     let hub = hub_with_hook(TOKEN).await;

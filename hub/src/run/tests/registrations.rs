@@ -90,6 +90,7 @@ async fn without_open_a_cluster_registers_only_in_namespaces_that_are_granted_it
     hub.hub.shutdown().await;
 }
 
+// Promise: kubernetes/registration
 #[tokio::test(flavor = "multi_thread")]
 async fn same_name_from_two_clusters_gives_separate_datasets() {
     let hub = TestHub::start().await;
@@ -114,6 +115,7 @@ async fn same_name_from_two_clusters_gives_separate_datasets() {
     hub.hub.shutdown().await;
 }
 
+// Promise: kubernetes/registration
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_cannot_take_over_a_user_created_dataset() {
     let hub = TestHub::start().await;
@@ -146,6 +148,7 @@ async fn cluster_cannot_take_over_a_user_created_dataset() {
     hub.hub.shutdown().await;
 }
 
+// Promise: kubernetes/source-of-truth
 #[tokio::test(flavor = "multi_thread")]
 async fn dataset_with_homes_survives_deregistration() {
     let hub = TestHub::start().await;
@@ -181,6 +184,7 @@ async fn dataset_with_homes_survives_deregistration() {
     hub.hub.shutdown().await;
 }
 
+// Promise: kubernetes/registration
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registration_is_validated_like_any_dataset() {
     let hub = TestHub::start().await;
@@ -197,6 +201,7 @@ async fn a_registration_is_validated_like_any_dataset() {
     hub.hub.shutdown().await;
 }
 
+// Promise: kubernetes/operations
 #[tokio::test(flavor = "multi_thread")]
 async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     let hub = TestHub::start().await;
@@ -253,6 +258,7 @@ fn migration(to: &str) -> OperationRegistration {
     OperationRegistration::new(&own, "set").unwrap()
 }
 
+// Promise: kubernetes/operations
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;
@@ -303,6 +309,7 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     hub.hub.shutdown().await;
 }
 
+// Promise: kubernetes/source-of-truth
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_registration_reverts_an_edit_on_the_hub() {
     let hub = TestHub::start().await;

@@ -62,6 +62,7 @@ async fn remove_nodes(hub: &TestHub, requested: Timestamp) {
     eventually("the entries to go", || async { alpha(hub).await?.spec.revoked_nodes.is_empty().then_some(()) }).await;
 }
 
+// Promise: clusters/node-revocation
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_revoked_whatever_the_clocks_show_and_once_for_each_request() {
     let hub = TestHub::start().await;
@@ -104,6 +105,7 @@ async fn removing_a_cluster_revokes_certificates_from_a_hub_whose_clock_is_ahead
     hub.hub.shutdown().await;
 }
 
+// Promise: security/revocation
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
     let hub = TestHub::start().await;
@@ -133,6 +135,7 @@ async fn a_revoked_agent_is_cut_off_at_once_and_stays_out() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/revocation
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_closes_when_its_certificate_expires() {
     let hub = TestHub::start().await;

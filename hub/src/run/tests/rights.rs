@@ -69,6 +69,7 @@ async fn a_dataset_has_the_versions_of_its_own_caches_and_snapshots() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/no-escalation
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fleet_administrator_creates_tokens_for_clusters_but_not_for_hubs() {
     let hub = TestHub::start().await;

@@ -101,6 +101,11 @@ fn number(value: &Value) -> u64 {
     value.as_str().unwrap().parse().unwrap()
 }
 
+// Promise: hubs/atomic-restore
+// Promise: hubs/contents
+// Promise: hubs/fencing
+// Promise: hubs/grace-period
+// Promise: hubs/revision-jump
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     let hub = TestHub::start().await;
@@ -180,6 +185,7 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     third.hub.shutdown().await;
 }
 
+// Promise: hubs/fencing
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
     let hub = TestHub::start().await;
@@ -220,6 +226,7 @@ async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
     new.hub.shutdown().await;
 }
 
+// Promise: hubs/atomic-restore
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_restore_leaves_nothing_behind() {
     let hub = TestHub::start().await;

@@ -63,6 +63,10 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
+// Promise: clusters/retention
+// Promise: mounts/eviction
+// Promise: mounts/shared-cache
+// Promise: mounts/verification
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_cache_passes_the_contract_suite() {
     contract::suite(open).await;
@@ -115,6 +119,7 @@ async fn a_file_goes_to_the_first_tier_with_space() {
     assert_eq!(report.nodes[0].node, "node-1");
 }
 
+// Promise: security/private-cache
 #[tokio::test]
 async fn crash_leftovers_are_removed_and_corrupt_files_refetched() {
     let bed = Bed::new(open);
@@ -346,6 +351,7 @@ async fn partial_download(bed: &Bed, engine: &NodeCache, contents: &[u8], digest
     request
 }
 
+// Promise: mounts/partial-files
 #[tokio::test]
 async fn a_power_failure_loses_only_parts_without_a_checkpoint() {
     for digested in [false, true] {
@@ -393,6 +399,7 @@ async fn a_download_of_another_source_version_is_not_resumed() {
     assert!(found.iter().all(|byte| *byte == 2), "all bytes should come from one version");
 }
 
+// Promise: mounts/eviction
 #[tokio::test]
 async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     let bed = Bed::new(open);
@@ -435,6 +442,7 @@ async fn a_tier_is_evicted_from_its_high_to_its_low_watermark() {
     drop(kept);
 }
 
+// Promise: mounts/prefetch
 #[tokio::test(flavor = "multi_thread")]
 async fn repeating_an_access_order_causes_fewer_misses() {
     let bed = Bed::new(open);

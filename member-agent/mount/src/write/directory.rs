@@ -476,6 +476,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: security/identity-files
     #[test]
     fn protected_paths_are_listed_but_neither_read_nor_changed_nor_moved_away() {
         let home = tempfile::tempdir().unwrap();

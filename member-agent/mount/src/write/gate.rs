@@ -109,6 +109,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: writable-mounts/hold
     #[test]
     fn a_hold_is_confirmed_once_no_file_is_open_and_then_blocks_changes() {
         let gate = Arc::new(Gate::default());

@@ -67,6 +67,7 @@ pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to:
 mod tests {
     use super::*;
 
+    // Promise: writable-mounts/symlink-escape
     #[test]
     fn absolute_targets_inside_the_mount_become_relative() {
         for (link, target, stored) in [

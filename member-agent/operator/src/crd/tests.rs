@@ -170,6 +170,7 @@ const FLUID: &[Line] = &[
     ("DataProcess", "", false, true, None, &["Dataset", "Phase", "Age", "Duration"]),
 ];
 
+// Promise: kubernetes/fluid-kinds
 #[test]
 fn names_and_columns_match_fluid() {
     for (name, short, cluster, status, scale, columns) in FLUID {
@@ -191,6 +192,7 @@ fn names_and_columns_match_fluid() {
     assert_eq!(kinds().filter(|kind| kind.info.group == DATA_GROUP).count(), FLUID.len());
 }
 
+// Promise: kubernetes/fluid-kinds
 #[test]
 fn fluid_manifests_are_neither_pruned_nor_changed() {
     let mut seen = BTreeSet::new();
@@ -209,6 +211,7 @@ fn fluid_manifests_are_neither_pruned_nor_changed() {
     }
 }
 
+// Promise: kubernetes/fluid-kinds
 #[test]
 fn defaults_match_fluid() {
     fn defaults(schema: &Value, path: &str, found: &mut BTreeSet<String>) {

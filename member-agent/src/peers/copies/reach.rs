@@ -51,6 +51,7 @@ mod tests {
         Endpoint::new(Uri::parse(uri).unwrap())
     }
 
+    // Promise: migrations/all-nodes
     #[test]
     fn only_copies_from_servers_to_object_stores_are_shared() {
         for (sources, target, expected) in [
@@ -65,6 +66,7 @@ mod tests {
         }
     }
 
+    // Promise: migrations/left-out
     #[test]
     fn a_node_must_be_new_enough_listen_and_mean_the_same_servers() {
         let needs = [features::SHARED_COPIES.to_owned()];

@@ -168,6 +168,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: protection/damage
     #[test]
     fn renamed_files_are_no_loss_but_encrypted_ones_are() {
         let directory = tempfile::tempdir().unwrap();

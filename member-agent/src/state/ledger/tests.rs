@@ -287,6 +287,7 @@ fn newest_epoch_is_persisted_and_never_decreases() {
     assert_eq!(ledger.position(), Position::default(), "seeing a hub's epoch does not advance the sync position");
 }
 
+// Promise: security/secrets-on-disk
 #[test]
 fn a_secret_leaves_the_disk_with_the_last_assignment_that_has_it() {
     let (dir, ledger) = open();
@@ -311,6 +312,7 @@ fn a_secret_leaves_the_disk_with_the_last_assignment_that_has_it() {
     assert!(!is_on_disk("second-marker"));
 }
 
+// Promise: kubernetes/secrets
 #[test]
 fn an_agent_in_a_pod_keeps_secret_values_off_its_disk() {
     const VALUE: &str = "the-secret-key";

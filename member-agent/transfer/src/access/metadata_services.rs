@@ -69,6 +69,7 @@ impl Resolve for Resolver {
 mod tests {
     use super::*;
 
+    // Promise: security/metadata-services
     /// Only text is judged here: nothing is resolved or dialled.
     #[test]
     fn addresses_are_recognised_in_every_spelling() {

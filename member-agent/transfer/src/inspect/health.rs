@@ -95,6 +95,7 @@ pub async fn check_copies(storage: &Location, copies: Vec<CheckedCopy>) -> Resul
 mod tests {
     use super::*;
 
+    // Promise: protection/absent
     #[tokio::test]
     async fn a_missing_copy_is_told_from_a_missing_volume() {
         let directory = tempfile::tempdir().unwrap();

@@ -80,6 +80,7 @@ fn changes() -> Vec<fn(&mut Record)> {
     ]
 }
 
+// Promise: security/hash-chain
 #[test]
 fn a_changed_record_is_found_and_named() {
     for (number, change) in changes().into_iter().enumerate() {
@@ -100,6 +101,7 @@ fn a_changed_record_is_found_and_named() {
     assert_eq!(verify(&last, Some(saved)), Err(Fault::OtherHead { head: 5 }));
 }
 
+// Promise: security/hash-chain
 #[test]
 fn removed_inserted_and_reordered_records_are_detected() {
     let records = chain(5);

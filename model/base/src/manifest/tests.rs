@@ -359,6 +359,7 @@ fn a_directory_without_a_recorded_mode_keeps_its_encoding() {
     assert!(decode(&page(&[3, 0xed, 3])).is_err(), "mode 755 has only one valid encoding");
 }
 
+// Promise: datasets/root-hash
 #[test]
 fn the_root_changes_with_the_path_and_with_each_attribute_of_an_entry() {
     let plain = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };

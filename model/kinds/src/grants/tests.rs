@@ -22,6 +22,7 @@ fn fleet(spec: &Value) -> Grants {
     grants
 }
 
+// Promise: grants/open
 #[test]
 fn everything_is_allowed_before_the_seed_and_with_open() {
     let need = Need::Folder { cluster: None, path: "../x".into() };
@@ -31,6 +32,8 @@ fn everything_is_allowed_before_the_seed_and_with_open() {
     assert!(grants.allows("b", &need) && !grants.without(OPEN).allows("b", &need));
 }
 
+// Promise: grants/nested
+// Promise: grants/selectors
 #[test]
 fn a_folder_counts_only_on_granted_clusters_and_an_unlabelled_one_is_outside() {
     let selector = json!({ "matchExpressions": [{ "key": "region", "operator": "NotIn", "values": ["us"] }] });
@@ -90,6 +93,7 @@ fn needs_become_a_command_that_a_shell_reads_literally() {
     }
 }
 
+// Promise: grants/selectors
 #[test]
 fn a_storage_is_selected_by_its_own_cloud_and_region_and_not_by_its_clusters_labels() {
     let spec = json!({ "cluster": "paris", "cloud": "aws", "region": "eu-west-3" });
@@ -106,6 +110,7 @@ fn a_storage_is_selected_by_its_own_cloud_and_region_and_not_by_its_clusters_lab
     }
 }
 
+// Promise: grants/nested
 #[test]
 fn a_path_counts_only_in_a_granted_storage() {
     let paths = json!([{ "storage": "*", "path": "public" }]);

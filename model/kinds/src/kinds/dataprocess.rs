@@ -401,6 +401,7 @@ mod tests {
         }
     }
 
+    // Promise: processes/host-volumes
     #[test]
     fn pvc_volumes_refer_to_additional_datasets() {
         let volumes = json!([
@@ -426,6 +427,7 @@ mod tests {
         }
     }
 
+    // Promise: processes/retries
     #[test]
     fn retries_are_opt_in() {
         let retries = |processor: Value, retries: Option<u32>| {

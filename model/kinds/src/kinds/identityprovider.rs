@@ -257,6 +257,7 @@ mod tests {
         claims
     }
 
+    // Promise: security/oidc
     #[test]
     fn user_and_group_names_get_the_provider_prefix() {
         let found = provider(|_| {}).user(&claims(&json!({})), now()).unwrap();
@@ -273,6 +274,7 @@ mod tests {
         assert_eq!(bare.user(&unverified, now()), Err(ClaimProblem::Unverified));
     }
 
+    // Promise: security/oidc
     #[test]
     fn tokens_with_wrong_issuer_audience_or_time_are_rejected() {
         use ClaimProblem::{Expired, Issuer, NotYet};
@@ -297,6 +299,7 @@ mod tests {
         );
     }
 
+    // Promise: security/oidc
     #[test]
     fn provider_cannot_produce_system_names() {
         let bare =

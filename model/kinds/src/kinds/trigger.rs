@@ -294,6 +294,7 @@ mod tests {
         times
     }
 
+    // Promise: scheduling/cron-syntax
     #[test]
     fn the_forms_of_kubernetes_cron_jobs_are_accepted() {
         for (schedule, expected) in [
@@ -309,6 +310,7 @@ mod tests {
         }
     }
 
+    // Promise: scheduling/cron-syntax
     #[test]
     fn daily_schedule_fires_once_across_daylight_saving_changes() {
         // Berlin's clocks go from 2:00 to 3:00 on 29 March 2026, and from 3:00 to 2:00 on 25 October.

@@ -41,6 +41,7 @@ fn names_labels_count_and_spread_are_respected() {
     assert_eq!(place(&one, &all, &[], None).reasons["a2"], "not chosen: eligible, but only 1 of 3 are needed");
 }
 
+// Promise: clusters/failover
 #[test]
 fn unreachable_cluster_is_kept_but_never_newly_chosen() {
     let all = [cluster("a", "x", ClusterState::Unreachable), cluster("b", "x", ClusterState::Ready)];
@@ -67,6 +68,7 @@ fn now() -> Timestamp {
     Timestamp::from_second(1_000_000).unwrap()
 }
 
+// Promise: clusters/failover
 #[test]
 fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
     use ClusterState::{Ready, Suspect, Unreachable};
@@ -104,6 +106,7 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
     }
 }
 
+// Promise: clusters/reasons
 #[test]
 fn truncated_reasons_prefer_rejected_clusters() {
     let mut all: Vec<Cluster> = (0..500).map(|n| cluster(&format!("c{n:03}"), "x", ClusterState::Ready)).collect();
@@ -117,6 +120,7 @@ fn truncated_reasons_prefer_rejected_clusters() {
 }
 
 proptest! {
+    // Promise: clusters/reasons
     #[test]
     fn placement_is_idempotent_and_explains_every_cluster(
         inputs in prop::collection::btree_map("[a-z]{1,3}", (0..3_u8, 0..5_u8, 0..200_i64), 0..12),

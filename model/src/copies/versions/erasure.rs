@@ -167,6 +167,7 @@ mod tests {
         (status, [("1", "1 erased"), ("2", "3")].map(entry).into())
     }
 
+    // Promise: protection/erase
     #[test]
     fn versions_keep_their_numbers_tags_and_times_unless_they_become_equal() {
         let (mut status, rewritten) = before();
@@ -179,6 +180,7 @@ mod tests {
         assert!(rewritten.keys().all(|old| !status.has_root(old) && !status.homes[0].kept.contains(old)));
     }
 
+    // Promise: protection/erase
     #[test]
     fn a_path_that_a_copy_or_a_reader_still_has_is_not_erased() {
         type Change = fn(&mut DatasetStatus);

@@ -196,6 +196,7 @@ mod tests {
         }
     }
 
+    // Promise: protection/thinning
     #[test]
     fn a_busy_dataset_has_restore_points_from_about_an_hour_a_day_and_a_week_ago() {
         for pause in [120, 600, HOUR, 2 * HOUR] {
@@ -211,6 +212,7 @@ mod tests {
         }
     }
 
+    // Promise: protection/thinning
     #[test]
     fn the_last_version_before_damage_outlasts_it_at_any_speed() {
         for (lifetime, pause, passes) in [(3, 1, 300), (HOUR, 10, 1000), (DAY, 10, 10_000), (30 * DAY, HOUR, 160)] {
@@ -222,6 +224,7 @@ mod tests {
         }
     }
 
+    // Promise: protection/silent-changes
     #[test]
     fn the_version_before_a_silent_change_is_not_thinned() {
         let mut dataset = Protected::new(7 * DAY);
@@ -231,6 +234,7 @@ mod tests {
         assert!(dataset.numbers().contains(&good), "{:?}", dataset.numbers());
     }
 
+    // Promise: protection/expiry
     #[test]
     fn without_a_rule_a_restore_point_waits_for_a_scan_that_succeeds() {
         let mut dataset = Protected::new(DAY);
@@ -253,6 +257,7 @@ mod tests {
         assert_eq!(status.restore_points().count(), 0);
     }
 
+    // Promise: protection/restore-points
     #[test]
     fn time_counts_from_when_the_copies_moved_on_and_goes_on_without_a_rule() {
         let mut dataset = Protected::new(DAY);

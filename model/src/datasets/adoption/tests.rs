@@ -68,6 +68,7 @@ fn adopted(name: &str, existing: Option<&Dataset>, found: &FoundCopy) -> Dataset
     dataset
 }
 
+// Promise: ownership/no-secrets
 #[test]
 fn nothing_that_signs_in_is_written_or_read() {
     let world = lost("one", 2);
@@ -81,6 +82,7 @@ fn nothing_that_signs_in_is_written_or_read() {
     assert!(text.contains("north") && text.contains("team"), "{text}");
 }
 
+// Promise: ownership/checks
 #[test]
 fn invalid_descriptions_are_skipped_with_the_value() {
     type Row = (fn(&mut Description), &'static str);
@@ -102,6 +104,7 @@ fn invalid_descriptions_are_skipped_with_the_value() {
     }
 }
 
+// Promise: ownership/merging
 #[test]
 fn storages_merge_in_either_order_and_only_once() {
     let (older, newer) = (("one", described(&lost("one", 2))), ("two", described(&lost("two", 4))));
@@ -122,6 +125,7 @@ fn storages_merge_in_either_order_and_only_once() {
     assert_eq!([99, 4].map(|it| status.version_of(&root(it)).unwrap().number), [4, 1004]);
 }
 
+// Promise: ownership/existing
 #[test]
 fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
     let (found, mut again) = (described(&lost("one", 3)), lost("one", 1).0);
@@ -134,6 +138,7 @@ fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
     assert!(run("one", Some(&again), &found).0.notes[0].contains("other sources"));
 }
 
+// Promise: ownership/checks
 #[test]
 fn claim_and_listing_decide_the_state() {
     let found = described(&lost("one", 1));
@@ -168,6 +173,7 @@ fn dataset_that_was_cut_over_never_reads_its_old_sources() {
     assert_eq!(both.sources()[0].exclude, ["/theirs"]);
 }
 
+// Promise: ownership/checks
 #[test]
 fn copy_at_the_place_of_another_dataset_is_skipped() {
     let mounts = vec![Mount { mount_point: "s3://one/d/inner".into(), ..Mount::default() }];

@@ -299,6 +299,7 @@ mod tests {
         }
     }
 
+    // Promise: security/programs
     #[test]
     fn a_users_engine_runs_where_no_identity_is_lent_or_a_grant_allows_it() {
         let spec = json!({ "mounts": [{ "mountPoint": "juicefs:///", "options": { "metaurl": "redis://r" } }] });

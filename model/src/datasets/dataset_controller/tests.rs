@@ -149,6 +149,7 @@ fn work_by_cluster(next: &Plan) -> Vec<(&str, String)> {
     next.assignments.iter().map(|(c, w)| (c.as_str(), w.0.id())).collect()
 }
 
+// Promise: datasets/scan-triggers
 #[test]
 fn next_scan_time_is_known_in_advance() {
     let mut listed = dataset("s3://bucket/d");
@@ -276,6 +277,7 @@ fn list_again(world: &mut World, root: &str) -> Plan {
     scan_finds(world, root, 9)
 }
 
+// Promise: datasets/scan-empty
 #[test]
 fn empty_sources_are_polled_with_back_off_until_two_scans_find_the_same_files() {
     let mut world = World::new("file:///data", &["a"]);
@@ -366,6 +368,7 @@ fn repeated_change_notifications_trigger_one_scan() {
     assert!(world.plan().assignments.is_empty());
 }
 
+// Promise: datasets/notifications
 #[test]
 fn change_during_a_scan_queues_another_without_interrupting() {
     let mut world = World::new("s3://bucket/x", &["a"]);
@@ -397,6 +400,7 @@ fn unchanged_sources_keep_the_version_and_its_digests() {
     assert_eq!((next.status.root.as_deref(), next.status.digested, next.status.files), (Some("digested"), true, 3));
 }
 
+// Promise: datasets/failed-scan
 #[test]
 fn failed_rescan_keeps_the_version() {
     let mut world = World::new("s3://bucket/x", &["a"]);
@@ -465,6 +469,7 @@ fn cache_report_sets_the_location_status_and_totals() {
     assert_eq!(next.status.cache_states["cachedPercentage"], "25.0%");
 }
 
+// Promise: clusters/placed-paths
 #[test]
 fn location_is_not_ready_until_the_agent_reports_on_the_new_paths() {
     let mut world = World::new("s3://bucket/x", &["a"]);
@@ -641,6 +646,7 @@ fn location_is_not_ready_with_the_previous_version() {
     assert_eq!([phase("previous"), phase("r")], ["Filling", "Ready"]);
 }
 
+// Promise: datasets/unmounted-source
 #[test]
 fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
     let mut world = World::new("file:///data", &["a"]);

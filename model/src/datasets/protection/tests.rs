@@ -200,6 +200,7 @@ impl World {
     }
 }
 
+// Promise: protection/replacement
 #[test]
 fn a_copy_that_stays_away_is_replaced_and_removed_only_after_a_verification() {
     let mut world = World::protected();
@@ -219,6 +220,7 @@ fn a_copy_that_stays_away_is_replaced_and_removed_only_after_a_verification() {
     );
 }
 
+// Promise: protection/removal
 #[test]
 fn a_removal_does_not_rest_on_a_verification_from_before_it_was_asked_for() {
     let mut world = World::protected();
@@ -232,6 +234,7 @@ fn a_removal_does_not_rest_on_a_verification_from_before_it_was_asked_for() {
     assert_eq!(world.homes(), ["one Ready", "two Removing"]);
 }
 
+// Promise: protection/removal
 #[test]
 fn a_surplus_copy_stays_while_a_follower_writes_to_it() {
     let mut world = World::protected();
@@ -253,6 +256,7 @@ fn a_flapping_storage_starts_no_copy() {
     }
 }
 
+// Promise: protection/replacement
 #[test]
 fn a_hub_that_was_cut_off_starts_no_copy() {
     let mut world = World::protected();
@@ -266,6 +270,7 @@ fn a_hub_that_was_cut_off_starts_no_copy() {
     assert_eq!(world.problem(), "");
 }
 
+// Promise: protection/follows
 #[test]
 fn one_copy_reads_the_source_and_the_others_wait_while_it_fails() {
     let mut world = World::protected();
@@ -280,6 +285,7 @@ fn one_copy_reads_the_source_and_the_others_wait_while_it_fails() {
     assert_eq!(world.operations.last().unwrap().spec.max_replace, Some(5));
 }
 
+// Promise: protection/damage
 #[test]
 fn a_replacement_gets_the_accepted_version_and_not_a_damaged_source() {
     let mut world = World::protected();
@@ -294,6 +300,7 @@ fn a_replacement_gets_the_accepted_version_and_not_a_damaged_source() {
     assert_eq!(world.step(), ["sync@1 three"]);
 }
 
+// Promise: protection/damage
 #[test]
 fn slow_removals_count_together() {
     let mut world = World::protected();
@@ -314,6 +321,7 @@ fn a_storage_that_refuses_a_first_copy_is_passed_over() {
     assert_eq!(world.after(7 * 24 * 60 + 1), ["verify two"]);
 }
 
+// Promise: grants/narrowed
 #[test]
 fn a_copy_outside_the_grant_is_replaced_and_stays() {
     let mut world = World::protected();
@@ -326,6 +334,8 @@ fn a_copy_outside_the_grant_is_replaced_and_stays() {
     assert!(problem.contains("Storage one (its AccessGrants: europe)") && !problem.contains("four"), "{problem}");
 }
 
+// Promise: protection/restore-points
+// Promise: protection/tags
 #[test]
 fn a_new_copy_gets_the_accepted_version_first_and_earlier_ones_beside_it() {
     let mut world = World::protected();
@@ -363,6 +373,7 @@ fn an_older_agent_takes_tags_in_order_and_never_goes_back_for_one() {
     assert_eq!(world.step(), ["import@1 three"]);
 }
 
+// Promise: protection/interrupted
 #[test]
 fn a_copy_whose_pass_lost_the_source_is_left_alone() {
     // A hub from before restore points has not had the last complete version kept.
@@ -384,6 +395,7 @@ fn a_copy_whose_pass_lost_the_source_is_left_alone() {
     }
 }
 
+// Promise: protection/last-copy
 #[test]
 fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
     let mut world = World::protected();
@@ -402,6 +414,7 @@ fn copies_that_were_away_during_damage_stay_until_their_version_is_elsewhere() {
     assert!(world.status().homes[2..].iter().all(|home| home.holds_whole("r1")));
 }
 
+// Promise: protection/expiry
 #[test]
 fn restore_points_outlast_their_time_while_the_alarm_stands() {
     let mut world = World::protected();
@@ -431,6 +444,7 @@ fn a_take_over_ends_the_pause_after_a_foreign_claim() {
     assert_eq!((world.settle(), world.problem()), (vec!["sync@2 one".to_owned()], String::new()));
 }
 
+// Promise: protection/removal
 #[test]
 fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
     let mut world = World::protected();
@@ -441,6 +455,7 @@ fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
     assert_eq!((plan.removes, plan.restore_points, plan.expiring_restore_points), (vec!["two".to_owned()], 1, 1));
 }
 
+// Promise: protection/registered
 #[test]
 fn a_registered_storage_is_used_only_if_the_rule_asks_for_it_or_uses_it_already() {
     let register = |world: &mut World| {
@@ -462,6 +477,7 @@ fn a_registered_storage_is_used_only_if_the_rule_asks_for_it_or_uses_it_already(
     assert_eq!((world.settle(), world.problem()), (vec![], String::new()));
 }
 
+// Promise: protection/stalled
 #[test]
 fn a_rule_is_stalled_only_after_its_obstacle_has_lasted_at_its_present_generation() {
     let mut world = World::new(&json!({ "copies": 5 }));
@@ -483,6 +499,7 @@ fn chosen(world: &mut World) -> Vec<String> {
     world.status().protection.as_ref().unwrap().rules[0].storages.clone()
 }
 
+// Promise: protection/choice
 #[test]
 fn copies_are_spread_over_values_and_a_storage_without_one_is_not_chosen() {
     let mut world = World::new(&json!({ "copies": 2, "spreadBy": "rack" }));
@@ -492,6 +509,7 @@ fn copies_are_spread_over_values_and_a_storage_without_one_is_not_chosen() {
     assert_eq!(chosen(&mut world), ["four", "one"]);
 }
 
+// Promise: protection/choice
 #[test]
 fn a_rule_prefers_an_existing_copy_then_the_lowest_price_then_the_most_room() {
     let mut world = World::new(&json!({ "copies": 1, "storages": { "names": ["four"] } }));
@@ -511,6 +529,7 @@ fn a_rule_prefers_an_existing_copy_then_the_lowest_price_then_the_most_room() {
     assert_eq!(chosen(&mut world), ["two"], "a change of prices moves no copy");
 }
 
+// Promise: protection/replacement
 #[test]
 fn a_storage_that_keeps_refusing_passes_is_replaced() {
     let mut world = World::new(&json!({ "copies": 1 }));
@@ -525,6 +544,7 @@ fn a_storage_that_keeps_refusing_passes_is_replaced() {
     assert_eq!(chosen(&mut world), ["two"]);
 }
 
+// Promise: protection/broken
 #[test]
 fn a_rule_is_not_met_while_a_verification_does_not_end() {
     let mut world = World::protected();
@@ -536,6 +556,7 @@ fn a_rule_is_not_met_while_a_verification_does_not_end() {
     assert!(world.problem().contains("the verification of the copy in one is overdue"), "{}", world.problem());
 }
 
+// Promise: protection/expiry
 #[test]
 fn restore_points_outlast_their_time_while_the_source_cannot_be_read() {
     let mut world = World::protected();

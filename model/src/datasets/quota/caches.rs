@@ -187,6 +187,7 @@ mod tests {
         plan.assignments.into_iter().filter_map(outcome).collect()
     }
 
+    // Promise: limits/cached
     #[test]
     fn a_placement_gets_all_or_nothing_and_keeps_it_when_the_limit_falls() {
         let (work, shares) = (CacheWork::default(), &mut Shares::new());
@@ -196,6 +197,7 @@ mod tests {
         assert_eq!(planned(&work, 0, shares, None), [(true, None); 2]);
     }
 
+    // Promise: limits/cached
     #[test]
     fn readers_get_what_is_left() {
         let (work, shares) = (CacheWork { on_demand: true, ..CacheWork::default() }, &mut Shares::new());
@@ -204,6 +206,7 @@ mod tests {
         }
     }
 
+    // Promise: limits/cached
     #[test]
     fn paths_count_with_their_reported_size_even_after_their_refusal() {
         let (work, shares) = (CacheWork { paths: vec!["p".into()], ..CacheWork::default() }, &mut Shares::new());

@@ -67,6 +67,7 @@ mod tests {
         Request { before, after, is_listed: true, keeps_versions: false }
     }
 
+    // Promise: limits/reserved
     #[test]
     fn a_second_copy_waits_for_the_first_and_is_judged_by_its_result() {
         let first = allow(&usage(0, 0), listed(0, 60));
@@ -80,6 +81,7 @@ mod tests {
         assert_eq!(allow(&usage(60, 0), Request { is_listed: false, ..listed(0, 41) }), Allowance::default());
     }
 
+    // Promise: limits/checked-first
     #[test]
     fn a_mirror_needs_room_only_to_grow() {
         assert_eq!(allow(&usage(90, 0), listed(80, 90)), Allowance { bytes: 90, reserved: 10, refusal: None });

@@ -188,6 +188,9 @@ mod tests {
         Finding::of_load("l", &OperationStatus { phase, reason: reason.into(), ..OperationStatus::default() })
     }
 
+    // Promise: kubernetes/ready
+    // Promise: kubernetes/rejected
+    // Promise: kubernetes/retry
     #[test]
     fn the_worst_dataset_decides() {
         use OperationPhase::{Cancelled, Complete, Executing, Failed, Paused};
@@ -212,6 +215,7 @@ mod tests {
         }
     }
 
+    // Promise: kubernetes/ready
     #[test]
     fn a_report_replaces_a_load_only_if_it_covers_everything_on_every_worker() {
         let dataset = json!({ "namespace": "n", "name": "d", "uid": "u" });

@@ -247,6 +247,7 @@ fn restored(catalog: Option<String>) -> RestoreReport {
     }
 }
 
+// Promise: backups/recreate-dataset
 #[test]
 fn restore_creates_a_missing_dataset_from_snapshot_metadata() {
     let world = world("s3://bucket/r", "");
@@ -308,6 +309,7 @@ fn one_failed() -> Summary {
     Summary { failed: 1, reasons: [("Archived".into(), 1)].into(), examples: vec!["cold".into()], ..Summary::default() }
 }
 
+// Promise: backups/incomplete-restore
 #[test]
 fn incomplete_snapshot_is_restored_but_replaces_no_copy() {
     let world = world("s3://bucket/r", "");
@@ -350,6 +352,7 @@ fn recurring_restore_needs_a_storage_and_cannot_trigger_itself() {
     assert_eq!(reported(on("SourceChanged")), "spec.trigger.events");
 }
 
+// Promise: backups/rollback
 #[test]
 fn partial_restore_never_replaces_a_version() {
     let world = world("s3://bucket/r", "");
@@ -420,6 +423,7 @@ fn stale_report_is_ignored_and_failure_sets_the_condition() {
     assert_eq!(world.maintenance_plan(None, None).status.conditions[0].reason, "NoCluster");
 }
 
+// Promise: backups/late-secret
 #[test]
 fn repository_that_could_not_be_opened_becomes_ready_when_its_secret_arrives() {
     let mut world = world("file:///r", "b");
@@ -435,6 +439,7 @@ fn repository_that_could_not_be_opened_becomes_ready_when_its_secret_arrives() {
     assert_eq!((next.status.conditions[0].status, next.assignment), (ConditionStatus::True, None));
 }
 
+// Promise: backups/create-once
 #[test]
 fn repository_that_has_disappeared_is_not_created_again() {
     let mut world = world("file:///r", "b");
@@ -457,6 +462,7 @@ fn running_backups_and_restores_follow_an_edited_repository() {
     assert_eq!([backup.repository.server(), restore.copy.sources[0].server()], ["https://new"; 2]);
 }
 
+// Promise: backups/rollback
 #[test]
 fn rollback_ends_with_the_next_scan_but_a_restore_of_the_same_files_stays() {
     let mut world = world("s3://bucket/r", "");
@@ -500,6 +506,7 @@ fn a_backup_says_what_holds_it_up_until_it_goes_on() {
     assert_eq!(reason_after(&world, Some(("Corrupt", false))), None, "it has failed");
 }
 
+// Promise: protection/passes
 #[test]
 fn a_backup_whose_copy_is_lost_goes_on_from_the_source() {
     let mut world = world("s3://bucket/r", "");

@@ -66,6 +66,8 @@ fn done() -> Value {
     json!({ "phase": "Complete", "message": "loaded", "progress": { "bytesDone": 5 } })
 }
 
+// Promise: scheduling/flow-steps
+// Promise: scheduling/substitution
 #[test]
 fn step_waits_for_all_dependencies_and_uses_their_outputs() {
     use StepPhase::{Complete, Pending, Running};
@@ -86,6 +88,8 @@ fn step_waits_for_all_dependencies_and_uses_their_outputs() {
     assert_eq!(played.flow.status.as_ref().unwrap().operation.progress.bytes_done, 15);
 }
 
+// Promise: scheduling/skipped-steps
+// Promise: scheduling/step-retries
 #[test]
 fn failed_step_is_retried_then_failure_handlers_run() {
     use StepPhase::{Complete, Failed, Omitted, Running, Skipped};
@@ -122,6 +126,9 @@ fn failed_step_is_retried_then_failure_handlers_run() {
     assert_eq!(played.names(), ["flow-a", "flow-a-2", "flow-mend", "flow-tell", "flow-a-3", "flow-b", "flow-tell-2"]);
 }
 
+// Promise: scheduling/cancel
+// Promise: scheduling/skipped-steps
+// Promise: scheduling/step-retries
 #[test]
 fn steps_are_skipped_timed_out_and_cancelled_with_the_flow() {
     use StepPhase::{Cancelled, Complete, Failed, Running, Skipped};

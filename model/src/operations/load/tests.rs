@@ -85,6 +85,7 @@ impl World {
     }
 }
 
+// Promise: clusters/completion
 #[test]
 fn load_runs_in_all_caching_clusters_and_completes_with_the_last() {
     let mut world = world();
@@ -118,6 +119,7 @@ fn root_target_loads_everything() {
     assert!(world.step().assignments["a"].paths.is_empty());
 }
 
+// Promise: clusters/completion
 #[test]
 fn named_cluster_must_exist_and_is_the_only_one_loaded() {
     let mut world = world();
@@ -132,6 +134,7 @@ fn named_cluster_must_exist_and_is_the_only_one_loaded() {
     }
 }
 
+// Promise: clusters/version
 #[test]
 fn new_version_is_loaded_and_old_reports_are_ignored() {
     let mut world = world();
@@ -171,6 +174,7 @@ fn cancelling_unassigns_the_work() {
     assert_eq!((next.status.operation.phase, next.assignments.len()), (OperationPhase::Cancelled, 0));
 }
 
+// Promise: clusters/version
 #[test]
 fn load_metadata_rescans_the_sources_first() {
     let mut world = world();
@@ -207,6 +211,7 @@ fn dry_run_lists_clusters_and_assigns_nothing() {
     assert_eq!(nowhere.phase(), (OperationPhase::Failed, "DatasetNotFound".to_owned()));
 }
 
+// Promise: clusters/version
 #[test]
 fn load_waits_for_the_changes_before_it_but_not_for_later_ones() {
     let mut world = world();

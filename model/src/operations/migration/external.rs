@@ -184,6 +184,7 @@ fn route_by_owner(
 mod tests {
     use super::*;
 
+    // Promise: migrations/minio-uri
     #[test]
     fn a_minio_uri_may_name_its_host() {
         let operation = DataMigrate::new("default", "m", Default::default());

@@ -170,6 +170,7 @@ fn migration_over_budget_does_not_start() {
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "OverBudget"));
 }
 
+// Promise: limits/windows
 #[test]
 fn planned_migration_waits_for_its_link_window() {
     let mut world = world();
@@ -191,6 +192,7 @@ fn planned_migration_waits_for_its_link_window() {
     assert!(step(&world.inputs(None, None)).assignment.is_some());
 }
 
+// Promise: migrations/export
 #[test]
 fn export_does_not_create_a_home() {
     let mut world = world();
@@ -219,6 +221,7 @@ fn export_does_not_create_a_home() {
     assert_eq!((next.status.operation.phase, next.assignment), (OperationPhase::Failed, None));
 }
 
+// Promise: migrations/import
 #[test]
 fn import_writes_to_the_mount_that_contains_the_path() {
     let mut world = world();
@@ -285,6 +288,7 @@ fn a_finished_migration_keeps_the_average_of_its_rate() {
     );
 }
 
+// Promise: migrations/dry-run
 #[test]
 fn a_dry_run_plans_and_copies_nothing() {
     let mut world = world();
@@ -431,6 +435,7 @@ proptest! {
     }
 }
 
+// Promise: migrations/relay
 #[test]
 fn relay_serves_the_sources_until_the_copy_is_done() {
     let mut world = world();
@@ -505,6 +510,7 @@ fn home(storage: &str, root: &str) -> Home {
     }
 }
 
+// Promise: migrations/source-first
 #[test]
 fn copy_of_a_replaced_source_does_not_become_the_current_version() {
     let mut world = world();
@@ -536,6 +542,7 @@ fn copy_of_a_home_does_not_undo_a_later_scan() {
     assert_eq!(version(&world), "rescanned");
 }
 
+// Promise: migrations/edits
 #[test]
 fn running_migration_follows_edits_and_needs_a_copy_on_the_new_server() {
     let mut world = world();
@@ -567,6 +574,7 @@ fn empty_copy_of_a_directory_that_had_files_is_refused() {
     assert!(step(&world.inputs(Some((&cluster, &work)), Some(&empty))).dataset.is_some());
 }
 
+// Promise: migrations/cleanup
 #[test]
 fn cancellation_ends_if_the_agent_gives_up_cleaning() {
     let mut world = world();
@@ -585,6 +593,7 @@ fn cancellation_ends_if_the_agent_gives_up_cleaning() {
     assert_eq!(end.status.operation.message, expected);
 }
 
+// Promise: migrations/old-copies
 #[test]
 fn move_keeps_a_home_that_holds_a_source() {
     let mut world = world();
@@ -596,6 +605,7 @@ fn move_keeps_a_home_that_holds_a_source() {
     assert_eq!(step(&world.inputs(Some((&cluster, &work)), Some(&done("full")))).dataset.unwrap().homes[0], old);
 }
 
+// Promise: migrations/old-copies
 #[test]
 fn a_move_keeps_a_synced_copy_and_one_that_had_far_more_files() {
     // The new copy has two files.

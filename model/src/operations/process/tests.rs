@@ -132,6 +132,7 @@ fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
     assert_eq!(played.assigned, None);
 }
 
+// Promise: processes/location
 #[test]
 fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {
     let mut played = Fixture::new(json!({ "cluster": "pods" }));
@@ -172,6 +173,7 @@ fn cancellation_waits_for_the_agents_report() {
     assert_eq!(early.assigned, None);
 }
 
+// Promise: processes/restarts
 #[test]
 fn failures_and_dry_runs_report_their_reasons() {
     let mut unmounted = Fixture::new(json!({}));
@@ -202,6 +204,7 @@ fn process_fails_if_a_dataset_to_mount_stays_missing() {
     assert!(phase == OperationPhase::Failed && message.contains("misspelt"), "{message}");
 }
 
+// Promise: processes/unpinned
 #[test]
 fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
     for (features, pin, reason) in
@@ -219,6 +222,8 @@ fn a_new_version_fails_only_a_process_whose_agent_cannot_pin() {
     }
 }
 
+// Promise: processes/results
+// Promise: processes/writable-inputs
 #[test]
 fn a_new_version_is_an_output_only_if_the_process_has_written() {
     use OperationPhase::{Complete, Failed};
@@ -258,6 +263,7 @@ impl Fixture {
     }
 }
 
+// Promise: security/programs
 #[test]
 fn only_an_administrators_job_goes_to_a_cluster_that_lends_its_identity() {
     for (mark, cluster, confined) in
@@ -288,6 +294,7 @@ fn a_users_job_waits_for_a_grant_and_does_not_start_if_lending_begins_first() {
     assert_eq!((played.step().1.as_str(), played.assigned), ("IdentityNotLent", None));
 }
 
+// Promise: processes/results
 #[test]
 fn a_job_fails_if_its_results_cannot_be_listed() {
     // No cluster has ever listed the dataset, so none can scan it now.

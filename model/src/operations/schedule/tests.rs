@@ -86,6 +86,8 @@ impl TestRng {
     }
 }
 
+// Promise: scheduling/exactly-once
+// Promise: scheduling/runs
 #[test]
 fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     let mut dice = TestRng(17);
@@ -128,6 +130,7 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     assert!(all > 30_000, "{all} runs");
 }
 
+// Promise: scheduling/concurrency-policy
 #[test]
 fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);
@@ -154,6 +157,7 @@ fn concurrency_policy_forbids_allows_or_replaces_overlapping_runs() {
     assert_eq!(phases, [OperationPhase::Cancelled, OperationPhase::Cancelled, OperationPhase::Pending]);
 }
 
+// Promise: scheduling/missed-runs
 #[test]
 fn missed_runs_are_caught_up_at_most_once() {
     let hour = |number: i64| at(999_997_200 + number * 3600 + 30);
@@ -174,6 +178,8 @@ fn missed_runs_are_caught_up_at_most_once() {
     assert!(played.reconcile(hour(14), &[]).is_some());
 }
 
+// Promise: scheduling/concurrency-policy
+// Promise: scheduling/event-delivery
 #[test]
 fn each_change_triggers_one_run_and_initial_state_none() {
     let rule = crate::kinds::EventRule::default();
@@ -208,6 +214,8 @@ fn threshold_event_fires_again_only_after_recovery() {
     assert_eq!(current.map(&mut runs), [false, true, false, false, false, true, false]);
 }
 
+// Promise: scheduling/cancel
+// Promise: scheduling/runs
 #[test]
 fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     let mut played = Fixture::new("Cron", "* * * * *", &Trigger::default());
@@ -270,6 +278,8 @@ fn a_failed_run_is_a_problem_until_one_completes() {
     }
 }
 
+// Promise: scheduling/pause
+// Promise: scheduling/runs
 #[test]
 fn a_paused_schedule_starts_no_run_and_only_the_latest_runs_are_kept() {
     let minute = |number: i64| at(1_000_000_000 + number * 60);

@@ -33,6 +33,7 @@ fn path(clusters: &BTreeMap<String, Cluster>) -> Result<Path, String> {
     between("a", "b", clusters, Scope::of(&Grants::default(), &ObjectMeta::default()))
 }
 
+// Promise: routes/through-a-hub
 #[test]
 fn a_hub_connects_agents_that_have_no_address_for_each_other() {
     let hub = HubRelay { bytes_per_second: Some(100 << 20), ..HubRelay::default() };
@@ -65,6 +66,7 @@ fn a_failed_direct_connection_changes_the_description_but_restarts_no_work() {
     assert_eq!(after.relay(), before.relay());
 }
 
+// Promise: routes/residency
 #[test]
 fn files_pass_only_through_hubs_in_a_granted_place() {
     let region = |name: &str| BTreeMap::from_iter((!name.is_empty()).then(|| ("region".to_owned(), name.to_owned())));
@@ -95,6 +97,7 @@ fn files_pass_only_through_hubs_in_a_granted_place() {
     }
 }
 
+// Promise: routes/service-names
 #[test]
 fn names_of_services_are_recognised() {
     for name in [SERVICE, "http://minio.data.svc", "https://Minio.data.SVC.cluster.local.:9000/path"] {

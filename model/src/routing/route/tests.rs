@@ -151,6 +151,8 @@ fn offline_agent_is_awaited_unless_another_can_do_the_transfer() {
     assert!(choose(&[source("a", "s3://source/x")], &target, &both).unwrap_err().may_change);
 }
 
+// Promise: routes/private-stores
+// Promise: routes/service-names
 #[test]
 fn a_private_store_is_left_to_the_agent_of_its_cluster() {
     let mut ready = clusters(&[("a", ClusterState::Ready), ("b", ClusterState::Ready)]);

@@ -42,6 +42,7 @@ fn opens(cluster: &str, dataset: &Dataset, access: Access) -> Result<(), String>
     endpoint.identity_refusal(access).map_or(Ok(()), Err)
 }
 
+// Promise: security/lent-identity
 #[test]
 fn a_grant_covers_only_its_prefix_namespace_cluster_and_access() {
     let mut granted = dataset("s3a://data/team/x", json!({ "sharedOptions": { "storage_class": "GLACIER" } }));
@@ -59,6 +60,7 @@ fn a_grant_covers_only_its_prefix_namespace_cluster_and_access() {
     opens("a", &granted, Access::Read).unwrap_err();
 }
 
+// Promise: security/lent-identity
 #[test]
 fn no_option_can_be_added_or_taken_from_a_secret() {
     let names = [

@@ -69,6 +69,8 @@ fn pass(source: &Value, target: &Value) -> Work {
     from_value(work).unwrap()
 }
 
+// Promise: grants/any-place
+// Promise: grants/choices
 #[test]
 fn a_route_leaves_the_grant_only_for_a_folder_that_an_administrator_names() {
     let (grants, clusters, bucket, folder) = (grants(), clusters(), "s3://lake/x", "file:///data/x");
@@ -97,6 +99,7 @@ fn a_route_leaves_the_grant_only_for_a_folder_that_an_administrator_names() {
     assert_eq!(nearest.unwrap().executor, "eu");
 }
 
+// Promise: grants/narrowed
 #[test]
 fn work_outside_is_never_begun_and_is_paused_or_cancelled_without_the_sources_keys() {
     let (grants, clusters, object) = (grants(), clusters(), object(false));
@@ -112,6 +115,7 @@ fn work_outside_is_never_begun_and_is_paused_or_cancelled_without_the_sources_ke
     );
 }
 
+// Promise: grants/choices
 #[test]
 fn keys_of_a_nearby_place_go_only_to_its_own_clusters() {
     let (clusters, object, work) = (clusters(), object(true), pass(&bucket("system"), &bucket("system")));
@@ -122,6 +126,7 @@ fn keys_of_a_nearby_place_go_only_to_its_own_clusters() {
     }
 }
 
+// Promise: grants/choices
 #[test]
 fn only_the_folders_that_users_name_are_confined() {
     let (grants, clusters, object, dataset) = (grants(), clusters(), object(false), dataset("eu", "file:///data/x"));
@@ -162,6 +167,7 @@ fn a_store_is_looked_after_from_the_clusters_of_its_namespaces() {
     assert_eq!(of("unused").len(), 4);
 }
 
+// Promise: grants/any-place
 #[test]
 fn an_administrators_source_is_confined_where_users_can_put_links() {
     let (grants, clusters) = (grants(), clusters());

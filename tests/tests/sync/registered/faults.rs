@@ -7,7 +7,6 @@ use std::process::Command;
 use fluvial_tests::clock::Clock;
 use fluvial_tests::federation::{DEADLINE, Up};
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::json;
@@ -33,9 +32,9 @@ impl Drop for Volume {
     }
 }
 
+// Promise: ownership/remembered-disks
 #[test]
 fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
-    promised("ownership/remembered-disks");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let mnt = up.folder().join("mnt");
@@ -63,9 +62,9 @@ fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
     syncs(api, "d", "one:/", json!({}), "is up to date");
 }
 
+// Promise: sync/gives-up
 #[test]
 fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
-    promised("sync/gives-up");
     let mut up = Up::start(1, &["a"]);
     let clock = Clock::new(up.folder(), "clock");
     up.kill();

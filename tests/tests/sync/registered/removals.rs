@@ -9,15 +9,14 @@ use std::time::{Duration, Instant};
 
 use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use serde_json::json;
 
 use super::fixture::{fails, folder, names, register, syncs};
 use crate::sync::run;
 
+// Promise: sync/no-delete
 #[test]
 fn no_delete_removes_nothing_and_a_later_sync_removes_what_stayed() {
-    promised("sync/no-delete");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = folder(up.folder().join("source"), "a b dir/c dir/d");
@@ -46,6 +45,7 @@ fn no_delete_removes_nothing_and_a_later_sync_removes_what_stayed() {
     assert_eq!(run(api, "dataset cat d@first:a", 0, ""), "a");
 }
 
+// Promise: sync/no-delete
 #[test]
 fn no_delete_works_with_keys_that_cannot_delete() {
     let up = Up::start(1, &["a"]);
@@ -71,9 +71,9 @@ fn no_delete_works_with_keys_that_cannot_delete() {
     assert_eq!(keys, ["copy/a", "copy/b", "copy/job/_SUCCESS", "copy/job/part"]);
 }
 
+// Promise: sync/excluded-stay
 #[test]
 fn excluded_files_stay_and_are_not_transferred_again() {
-    promised("sync/excluded-stay");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let all = "1.log 2.log a.jpg b.jpg old/3.log old/c.jpg tmp/x";
@@ -109,9 +109,9 @@ fn excluded_files_stay_and_are_not_transferred_again() {
     assert_eq!(names(&copy), "a.jpg b.jpg tmp/x");
 }
 
+// Promise: sync/unsupported-entries
 #[test]
 fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
-    promised("sync/unsupported-entries");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = folder(up.folder().join("source"), "a link/b pipe");
@@ -139,9 +139,9 @@ fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
     assert_eq!(names(&copy), "a link/b link/c new pipe");
 }
 
+// Promise: sync/bwlimit
 #[test]
 fn bandwidth_limit_holds_between_folders() {
-    promised("sync/bwlimit");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = folder(up.folder().join("source"), "a b");

@@ -4,15 +4,15 @@ use std::fs;
 
 use fluvial_tests::federation::Up;
 use fluvial_tests::minio::Minio;
-use fluvial_tests::promise::promised;
 use serde_json::json;
 
 use super::fixture::{fails, files_below, folder, names, register, syncs};
 use crate::sync::run;
 
+// Promise: ownership/inherited-files
+// Promise: ownership/same-source
 #[test]
 fn another_fleet_continues_the_copy_of_the_same_source() {
-    promised("ownership/same-source");
     let mut first = Up::start(1, &["a"]);
     let second = Up::start(1, &["a"]);
     let minio = Minio::start();
@@ -26,7 +26,6 @@ fn another_fleet_continues_the_copy_of_the_same_source() {
     syncs(&first.api, "d", "site:www", json!({}), "5 added");
     first.kill();
 
-    promised("ownership/inherited-files");
     fs::remove_file(source.join("a")).unwrap();
     fs::write(source.join("later"), "later").unwrap();
     let plan = syncs(&second.api, "d", "site:www", json!({ "dryRun": true }), "planned only");
@@ -56,6 +55,7 @@ fn another_fleet_continues_the_copy_of_the_same_source() {
     syncs(&second.api, "other", "site:www", json!({ "takeOver": true }), "1 removed");
 }
 
+// Promise: ownership/inherited-files
 #[test]
 fn another_source_inherits_a_copy_only_with_consent() {
     let old = Up::start(1, &["a"]);
@@ -94,9 +94,9 @@ fn another_source_inherits_a_copy_only_with_consent() {
     assert_eq!(names(&disk.join("copy")), "a b other");
 }
 
+// Promise: ownership/shared-directory
 #[test]
 fn sources_share_a_directory_and_each_removes_only_its_own_files() {
-    promised("ownership/shared-directory");
     let first = Up::start(1, &["a"]);
     let second = Up::start(1, &["a"]);
     let disk = first.folder().join("disk");
@@ -121,9 +121,9 @@ fn sources_share_a_directory_and_each_removes_only_its_own_files() {
     assert_eq!(names(&disk.join("all")), "inner/z1 x1 x3 y1 y2");
 }
 
+// Promise: ownership/no-local-paths
 #[test]
 fn records_name_no_local_path_and_can_be_adopted() {
-    promised("ownership/no-local-paths");
     let old = Up::start(1, &["a"]);
     let new = Up::start(1, &["a"]);
     let source = folder(old.folder().join("alice/photos"), "a b");

@@ -60,6 +60,7 @@ fn several_pieces() -> Vec<Record> {
     (0..5_u8).map(|n| object(&format!("/k/{n}"), &noise(n, 700_000))).collect()
 }
 
+// Promise: hubs/encryption
 #[test]
 fn records_round_trip_and_are_encrypted() {
     let sealed = key("password");
@@ -77,6 +78,7 @@ fn records_round_trip_and_are_encrypted() {
     assert!(read(&written(&[], &sealed), &sealed.1).unwrap().is_empty());
 }
 
+// Promise: hubs/encryption
 #[test]
 fn wrong_password_newer_format_and_foreign_file_are_distinguished() {
     let sealed = key("password");
@@ -94,6 +96,7 @@ fn wrong_password_newer_format_and_foreign_file_are_distinguished() {
     assert!(matches!(read(&longer, &sealed.1), Err(SnapshotError::Damaged { .. })));
 }
 
+// Promise: hubs/encryption
 #[test]
 fn tampering_with_pieces_header_or_footer_is_detected() {
     let sealed = key("password");

@@ -55,6 +55,7 @@ async fn beta(hub: &TestHub) -> u64 {
     last
 }
 
+// Promise: security/agent-isolation
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_receives_identical_bytes_regardless_of_other_clusters() {
     let hub = TestHub::start().await;
@@ -102,6 +103,7 @@ async fn another_clusters_cursor_leaks_nothing() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/agent-isolation
 #[tokio::test(flavor = "multi_thread")]
 async fn report_on_another_clusters_work_is_ignored() {
     let hub = TestHub::start().await;
@@ -226,6 +228,7 @@ async fn a_node_finds_the_agent_of_its_own_cluster() {
     hub.hub.shutdown().await;
 }
 
+// Promise: security/agent-isolation
 /// A block's 256-bit hash acts as a capability: a caller can know it only from its own assignments or blocks, or from
 /// the content. A block's existence is not revealed without it.
 #[tokio::test(flavor = "multi_thread")]

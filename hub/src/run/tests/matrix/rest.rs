@@ -356,6 +356,7 @@ async fn check(callers: &Callers, who: TestIdentity, calls: &[(&str, String, Ope
     }
 }
 
+// Promise: security/default-deny
 #[tokio::test(flavor = "multi_thread")]
 async fn every_kind_and_route_admits_only_its_allowed_callers() {
     let callers = Callers::new().await;

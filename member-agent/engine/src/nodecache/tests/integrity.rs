@@ -61,6 +61,7 @@ async fn a_checked_read_of_a_damaged_block_removes_the_file() {
     }
 }
 
+// Promise: mounts/background-check
 #[tokio::test]
 async fn a_file_that_was_written_to_is_verified_when_it_is_opened() {
     let bed = Bed::new(open);
@@ -87,6 +88,7 @@ async fn a_verification_runs_once_for_each_request() {
     assert_eq!(verify("third").await, (0, 0, vec![]));
 }
 
+// Promise: writable-mounts/cached-reads
 #[tokio::test]
 async fn a_file_stands_for_an_object_only_if_the_tag_proves_it() {
     let bed = Bed::new(open);

@@ -150,6 +150,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: kubernetes/node-join
     #[test]
     fn node_service_account_maps_to_the_pods_node() {
         let user = |name: &str, node: Option<&str>| UserInfo {

@@ -138,6 +138,7 @@ impl Objects {
 mod tests {
     use super::*;
 
+    // Promise: sync/locks
     #[test]
     fn a_lock_is_added_or_strengthened_but_never_weakened() {
         let time = |second| Timestamp::from_second(second).unwrap();

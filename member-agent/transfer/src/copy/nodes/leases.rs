@@ -148,6 +148,7 @@ mod tests {
         counts
     }
 
+    // Promise: migrations/all-nodes
     #[test]
     fn small_copies_stay_on_one_machine() {
         for (bytes, requests, machines) in [(0, 0, 1), (60 * MIB, 60, 1), (64 * MIB, 10, 4), (MIB, 10_000, 9)] {

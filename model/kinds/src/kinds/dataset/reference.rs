@@ -223,6 +223,7 @@ mod tests {
         assert!(tag_problem("2026-12-30T08:00").is_some());
     }
 
+    // Promise: protection/times
     #[test]
     fn a_time_names_the_newest_stored_version_that_is_not_later() {
         let at = |millisecond| Timestamp::from_millisecond(millisecond).unwrap();

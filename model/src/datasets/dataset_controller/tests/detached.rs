@@ -17,6 +17,7 @@ fn detached(mount: serde_json::Value) -> World {
     world
 }
 
+// Promise: kubernetes/detached-sources
 #[test]
 fn names_that_only_their_cluster_resolves_are_opened_nowhere() {
     let secret = serde_json::json!({ "secretKeyRef": { "name": "keys", "key": "id", "cluster": "a" } });
@@ -36,6 +37,7 @@ fn names_that_only_their_cluster_resolves_are_opened_nowhere() {
     assert_eq!(work_by_cluster(&public.plan()).len(), 2, "a public bucket is still scanned and cached");
 }
 
+// Promise: kubernetes/detached-sources
 #[test]
 fn claim_that_an_earlier_release_detached_is_opened_nowhere() {
     let mut world = detached(serde_json::json!({ "mountPoint": "pvc://data" }));
@@ -44,6 +46,7 @@ fn claim_that_an_earlier_release_detached_is_opened_nowhere() {
     assert_eq!(work_by_cluster(&world.plan()), []);
 }
 
+// Promise: kubernetes/same-dataset
 #[test]
 fn only_the_same_dataset_of_the_same_cluster_resumes() {
     let mut dataset = detached(serde_json::json!({ "mountPoint": "pvc://data" })).dataset;

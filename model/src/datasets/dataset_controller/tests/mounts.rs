@@ -2,6 +2,7 @@
 
 use super::*;
 
+// Promise: mounts/mount-point
 #[test]
 fn invalid_mount_reports_the_reason() {
     let mut world = World::new("s3://bucket/data", &["a"]);
@@ -28,6 +29,7 @@ fn mount_messages(world: &World) -> Vec<(DatasetMountPhase, String)> {
     world.plan().mounts.into_values().map(|status| (status.phase, status.message)).collect()
 }
 
+// Promise: writable-mounts/access-modes
 #[test]
 fn writable_mount_of_a_bucket_uses_the_sources_and_a_cache_on_demand() {
     let mut world = World::new("s3://bucket/x", &["a"]);
@@ -46,6 +48,7 @@ fn writable_mount_of_a_bucket_uses_the_sources_and_a_cache_on_demand() {
     assert_eq!(world.plan().assignments.len(), 2);
 }
 
+// Promise: writable-mounts/single-writer
 #[test]
 fn read_write_once_allows_one_writable_mount() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
@@ -63,6 +66,7 @@ fn read_write_once_allows_one_writable_mount() {
     assert_eq!(mount_messages(&world)[1].0, DatasetMountPhase::Mounting);
 }
 
+// Promise: writable-mounts/writable-sources
 #[test]
 fn local_directory_is_writable_only_on_its_machine() {
     let mut world = World::new("file:///data", &["a", "b"]);
@@ -117,6 +121,7 @@ fn failed_mount_does_not_block_another_writer() {
     assert_eq!(phases, [DatasetMountPhase::Failed, DatasetMountPhase::Mounting]);
 }
 
+// Promise: writable-mounts/access-modes
 #[test]
 fn status_says_why_a_mount_is_read_only() {
     let mut world = World::new("s3://bucket/x", &["a"]);

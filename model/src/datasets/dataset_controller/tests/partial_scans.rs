@@ -20,6 +20,7 @@ fn notified() -> World {
     world
 }
 
+// Promise: datasets/notifications
 #[test]
 fn partial_scans_do_not_postpone_the_full_one() {
     for (every, due) in [(None, 24 * 3600), (Some("10m"), 600)] {

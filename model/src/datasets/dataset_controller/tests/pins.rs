@@ -70,6 +70,7 @@ fn a_pin_leaves_the_cache_alone_until_the_dataset_moves_on() {
     assert_eq!(world.in_use(), [false, false]);
 }
 
+// Promise: clusters/placed-version
 #[test]
 fn a_placement_keeps_its_version_when_the_tag_moves() {
     let mut world = World::tagged();
@@ -82,6 +83,7 @@ fn a_placement_keeps_its_version_when_the_tag_moves() {
     assert_eq!(work.version("best").unwrap().number, 1);
 }
 
+// Promise: clusters/placed-version
 #[test]
 fn a_cache_gives_the_reason_why_a_placement_has_no_version() {
     for (version, reason) in [("3", "NoSuchVersion"), ("1", "VersionGone")] {
@@ -117,6 +119,7 @@ fn caches_and_pins_of_a_copy_fall_back_on_the_source() {
     assert_eq!((&work.versions[0].sources, &work.versions[0].fallbacks), (&current.sources, &current.fallbacks));
 }
 
+// Promise: mounts/pinned-refusals
 #[test]
 fn a_refused_mount_stays_refused() {
     let mut world = World::tagged();

@@ -65,6 +65,8 @@ impl World {
     }
 }
 
+// Promise: clusters/relays-only-read
+// Promise: kubernetes/secrets
 #[test]
 fn a_secret_stays_in_its_cluster_and_the_others_only_read() {
     let mut world = World::apart("s3://bucket/d", &["a", "b"]);
@@ -98,6 +100,7 @@ fn a_cache_serves_only_while_its_relay_works_and_keeps_its_assignment_meanwhile(
     assert_eq!((world.status_in("b").phase.as_str(), world.cache_in("b")), ("Ready", cache));
 }
 
+// Promise: clusters/probed-stores
 #[test]
 fn a_store_is_relayed_only_if_one_cluster_fails_to_read_it_and_the_other_does_not() {
     let mut world = World::apart("s3://bucket/d", &["a", "b"]);
@@ -115,6 +118,7 @@ fn a_store_is_relayed_only_if_one_cluster_fails_to_read_it_and_the_other_does_no
     assert_eq!((world.cache_in("b").as_ref(), world.served_by("a")), (Some(&direct), vec![]));
 }
 
+// Promise: clusters/relays-only-read
 #[test]
 fn a_cluster_that_reads_a_copy_writes_only_to_a_bucket_that_it_reaches() {
     let mut world = World::apart("s3://bucket/d", &["a", "b"]);
@@ -154,6 +158,7 @@ fn a_complete_cache_stands_in_for_an_absent_source_until_the_reader_is_complete(
     assert_eq!([world.served_by("b"), world.served_by("c")], [[], []]);
 }
 
+// Promise: clusters/last-reachable
 #[test]
 fn without_a_route_a_claim_keeps_the_last_version_that_it_has() {
     let mut world = World::apart("pvc://claim", &["a", "b"]);
@@ -169,6 +174,7 @@ fn without_a_route_a_claim_keeps_the_last_version_that_it_has() {
     assert_eq!(world.status_in("b").message, cache.outdated);
 }
 
+// Promise: clusters/relayed-caches
 #[test]
 fn a_relay_needs_the_grants_of_both_clusters_and_of_the_folder() {
     for (uri, owner, reader, is_relayed) in [

@@ -13,6 +13,7 @@ fn taint(world: &mut World, cluster: &str) {
     world.clusters.get_mut(cluster).unwrap().spec.taints = serde_json::from_str(r#"[{ "key": "team" }]"#).unwrap();
 }
 
+// Promise: grants/tainted
 #[test]
 fn a_scan_avoids_tainted_and_drained_clusters_while_there_are_others() {
     let mut world = World::new("s3://bucket/d", &["a", "b", "c"]);
@@ -26,6 +27,7 @@ fn a_scan_avoids_tainted_and_drained_clusters_while_there_are_others() {
     assert_eq!(clusters_of(&world, "scan"), ["a"]);
 }
 
+// Promise: grants/tainted
 #[test]
 fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
     for (uri, scanner) in [("file:///data/d", "a"), ("s3://bucket/d", "b")] {
@@ -37,6 +39,8 @@ fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
     }
 }
 
+// Promise: grants/any-place
+// Promise: grants/refusals
 #[test]
 fn even_an_administrators_bucket_is_scanned_within_the_grant() {
     let mut world = World::new("s3://bucket/d", &["any", "eu", "us"]);
@@ -48,6 +52,7 @@ fn even_an_administrators_bucket_is_scanned_within_the_grant() {
     assert!(world.plan().status.source_problem().unwrap().contains("its AccessGrants: europe"));
 }
 
+// Promise: grants/narrowed
 #[test]
 fn caches_and_mounts_leave_a_cluster_unless_an_administrator_mounts_there() {
     let mut world = World::new("s3://bucket/d", &["any", "eu", "us"]);

@@ -83,6 +83,7 @@ fn failed(reason: &str, retrying: bool) -> MigrateReport {
     MigrateReport { problem: Some(Problem { reason: reason.into(), message: "why".into(), retrying }), ..report(phase) }
 }
 
+// Promise: migrations/source-first
 #[test]
 fn a_home_is_taken_for_current_only_after_a_scan_or_with_the_reason_why_there_was_none() {
     for (readable, scanner, remark) in [
@@ -128,6 +129,7 @@ fn only_a_sync_begins_on_the_listing_of_a_first_scan_and_its_pass_ends_that_scan
     assert!(known.is_scanned());
 }
 
+// Promise: migrations/already-present
 #[test]
 fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     let mut run = Run::after(MigrateMode::Copy, MigrateMode::Move);
@@ -142,6 +144,7 @@ fn a_move_removes_nothing_if_the_copy_that_stays_cannot_be_read() {
     assert!(run.known().homes.iter().all(|home| home.state == HomeState::Ready));
 }
 
+// Promise: sync/path
 #[test]
 fn a_first_sync_names_its_copy_after_the_dataset() {
     for (namespace, expected) in [("default", "s3://bucket/x/d"), ("team", "s3://bucket/x/team.d")] {
@@ -169,6 +172,8 @@ fn only_the_changes_are_priced() {
     }
 }
 
+// Promise: sync/follow
+// Promise: sync/lag
 #[test]
 fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
     use OperationPhase::{Executing, Pending};
@@ -187,6 +192,7 @@ fn a_follower_pauses_backs_off_and_wakes_on_a_notification() {
     assert_eq!(run.wait(1), Executing);
 }
 
+// Promise: sync/notified-passes
 #[test]
 fn a_follower_lists_only_notified_keys_between_its_full_passes() {
     let mut run = Run::new(MigrateMode::Sync);
@@ -211,6 +217,7 @@ fn a_follower_lists_only_notified_keys_between_its_full_passes() {
     assert_eq!(next_pass(&mut run, 1, &["d"]), "");
 }
 
+// Promise: sync/states
 #[test]
 fn a_mirror_is_not_ready_after_a_cancelled_pass_has_written_to_it() {
     for (kept, state) in [(true, HomeState::Incomplete), (false, HomeState::Ready)] {
@@ -239,6 +246,8 @@ fn a_pass_does_not_undo_a_later_scan() {
     }
 }
 
+// Promise: sync/in-status
+// Promise: sync/patterns
 #[test]
 fn after_a_cutover_the_spec_cannot_redirect_the_credentials_of_the_storage() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
@@ -267,6 +276,7 @@ fn cut_over(result: &PassResult, allow_left_out: bool) -> (Run, String) {
     }
 }
 
+// Promise: tables/absolute-paths
 #[test]
 fn a_cutover_names_the_tables_that_point_at_the_old_place() {
     let result = PassResult { iceberg_tables: vec!["db/events".into()], ..PassResult::default() };
@@ -275,6 +285,7 @@ fn a_cutover_names_the_tables_that_point_at_the_old_place() {
     assert!(!cut_over(&PassResult::default(), false).1.contains("Iceberg"));
 }
 
+// Promise: tables/absolute-paths
 #[test]
 fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_its_deadline() {
     let mut run = Run::new(MigrateMode::Cutover);
@@ -290,6 +301,8 @@ fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_it
     assert!(message.contains("still need the old place: \"clone\" (why)"), "{message}");
 }
 
+// Promise: sync/left-out
+// Promise: sync/same-files
 #[test]
 fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_sources_own() {
     let result = PassResult { reserved: vec!["_catalog".into()], ..PassResult::default() };
@@ -497,6 +510,7 @@ impl Run {
     }
 }
 
+// Promise: sync/slow-removal
 #[test]
 fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
     let follower = || {
@@ -530,6 +544,7 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
     }
 }
 
+// Promise: sync/empty-source
 #[test]
 fn an_empty_source_needs_its_own_consent_and_an_agent_that_knows_it() {
     for (allow_empty, expected) in [(false, "SourceEmpty: nothing was changed"), (true, "Synced")] {
@@ -551,6 +566,7 @@ fn the_task_of_an_earlier_release_reads_the_same() {
     assert_eq!(serde_json::to_value(read).unwrap()["max_delete"], 7);
 }
 
+// Promise: sync/source-gone
 #[test]
 fn a_sync_reads_a_copy_for_sources_that_cannot_be_listed_only_if_asked() {
     for (is_connected, allow_stale) in [(true, false), (true, true), (false, false), (false, true)] {
@@ -588,6 +604,7 @@ fn again(run: &mut Run) -> (OperationPhase, String) {
     run.step(None)
 }
 
+// Promise: ownership/take-over
 #[test]
 fn a_hub_that_was_refused_does_not_catch_up_by_counting_and_takes_over_only_when_told() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);

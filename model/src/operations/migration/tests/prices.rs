@@ -47,6 +47,7 @@ impl World {
     }
 }
 
+// Promise: limits/matching
 #[test]
 fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
     assert_eq!(clouds("aws").legs(), ["read cloud:aws b Some(0.09)", "write b b Some(0.0)"]);
@@ -95,6 +96,8 @@ fn a_laptop_between_two_clouds_pays_for_every_leg() {
     assert_eq!(world.plan().cost, Some(0.21), "it has no checksums");
 }
 
+// Promise: limits/estimate
+// Promise: limits/matching
 #[test]
 fn an_agent_inside_the_cloud_copies_between_its_regions_at_their_price() {
     let mut world = clouds("gcp");
@@ -138,6 +141,7 @@ fn a_second_operation_waits_only_for_a_copy_that_will_be_cheaper() {
     }
 }
 
+// Promise: routes/through
 #[test]
 fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
     let through = |name: &str, owner: &str| {

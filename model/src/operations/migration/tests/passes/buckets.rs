@@ -16,6 +16,7 @@ fn table(problem: Option<&str>) -> Option<MigrateReport> {
     with(PassResult { tables: Some(vec![table]), ..PassResult::default() })
 }
 
+// Promise: migrations/dry-run
 #[test]
 fn restoring_counts_against_the_cost_limit_only_when_it_is_asked_for() {
     for (tier, price, cost) in [
@@ -63,6 +64,7 @@ fn a_storage_class_outlasts_the_refresh_of_a_running_pass_and_needs_a_bucket() {
     assert!(run.step(None).1.contains("has no storage class"));
 }
 
+// Promise: tables/named-first
 #[test]
 fn a_table_that_goes_bad_in_the_last_pass_stops_the_switch() {
     let mut run = Run::new(MigrateMode::Cutover);
@@ -74,6 +76,7 @@ fn a_table_that_goes_bad_in_the_last_pass_stops_the_switch() {
     assert!(message.starts_with("NotRelocated") && run.known().cutover.is_none(), "{message}");
 }
 
+// Promise: tables/repeatable
 #[test]
 fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
     use OperationPhase::{Complete, Failed};
@@ -94,6 +97,7 @@ fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
     }
 }
 
+// Promise: sync/copy-while-listing
 #[test]
 fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
     let listed = |capacity_bytes| {
@@ -116,6 +120,8 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
     }
 }
 
+// Promise: sync/proof
+// Promise: sync/short-stop
 #[test]
 fn one_pass_over_a_large_bucket_proves_a_cutover_only_if_the_writers_had_stopped() {
     use crate::transfer::PassTimes;

@@ -8,6 +8,7 @@ fn changed_one_file() -> MigrateReport {
     passed("full", Changes { changed: 1, ..Changes::default() })
 }
 
+// Promise: sync/proof
 #[test]
 fn a_cutover_switches_only_after_a_later_pass_has_found_no_change() {
     use OperationPhase::{Complete, Executing, Pending};
@@ -23,6 +24,7 @@ fn a_cutover_switches_only_after_a_later_pass_has_found_no_change() {
     assert!(run.known().cutover.is_some());
 }
 
+// Promise: sync/proof
 #[test]
 fn a_source_that_still_changes_at_the_deadline_fails_the_cutover() {
     for (deadline_seconds, seconds) in [(None, 30), (Some(100), 100)] {
@@ -39,6 +41,7 @@ fn a_source_that_still_changes_at_the_deadline_fails_the_cutover() {
     }
 }
 
+// Promise: sync/unsupported
 #[test]
 fn a_dataset_whose_files_are_in_an_engine_is_not_cut_over() {
     let mut run = Run::new(MigrateMode::Cutover);
@@ -47,6 +50,7 @@ fn a_dataset_whose_files_are_in_an_engine_is_not_cut_over() {
     assert!(phase == OperationPhase::Failed && message.starts_with("Unsupported"), "{message}");
 }
 
+// Promise: sync/rolled-back
 #[test]
 fn a_cutover_waits_for_the_end_of_a_rollback() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);

@@ -104,6 +104,8 @@ impl Fleet {
     }
 }
 
+// Promise: sync/interval
+// Promise: sync/lag
 #[test]
 fn an_idle_day_is_cheap_and_a_change_brings_the_short_interval_back() {
     let mut fleet = Fleet::new("s3://source/set", None);
@@ -117,6 +119,7 @@ fn an_idle_day_is_cheap_and_a_change_brings_the_short_interval_back() {
     assert_eq!(fleet.catch_up(), 0);
 }
 
+// Promise: sync/interval
 #[test]
 fn polls_keep_a_chosen_interval_at_both_ends_and_write_nothing() {
     let mut fleet = Fleet::new("s3://source/set", Some(30));
@@ -128,6 +131,7 @@ fn polls_keep_a_chosen_interval_at_both_ends_and_write_nothing() {
     assert!(fleet.catch_up() < 30);
 }
 
+// Promise: sync/lag
 #[test]
 fn the_lag_of_a_quiet_follower_grows_once_its_agents_are_silent_or_it_is_paused() {
     for is_paused in [false, true] {
@@ -162,6 +166,7 @@ fn the_wait_for_a_watch_begins_after_a_long_first_scan() {
     assert_eq!(fleet.passes.len(), 1);
 }
 
+// Promise: sync/watched-folders
 #[test]
 fn a_watch_causes_passes_over_its_paths_and_its_loss_a_full_one() {
     let mut fleet = Fleet::new("file:///src", Some(3600));
