@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use fluvial_base::store::{KeyValue, Txn, TxnOutcome};
-use fluvial_kinds::kinds::{DataMigrate, DataRestore, Event, KINDS, Namespace, UserToken};
+use fluvial_kinds::kinds::{DataMigrate, DataRestore, Event, KINDS, Namespace, User, UserToken};
 use fluvial_kinds::meta::OwnerReference;
 use fluvial_kinds::resource::{Kind, Resource, Scope};
 use fluvial_raft::Consistency;
@@ -18,10 +18,11 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::admission::NAMESPACE_FINALIZER;
+use crate::admission::{self, NAMESPACE_FINALIZER};
 use crate::clock::Clock;
 use crate::delete::{Deletion, ORPHAN_FINALIZER, Preconditions, delete_object};
 use crate::objects::{Objects, visit_all};
+use crate::revocations::revoke_user;
 use crate::status::ApiError;
 use crate::stored;
 
@@ -109,7 +110,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         }
     }
     for owner in &orphaning {
-        let outcome = orphan(objects, owner, &dependents).await;
+        let outcome = orphan(objects, now, owner, &dependents).await;
         skip_failure(outcome, &owner.kind.info.key(&owner.meta.namespace, &owner.meta.name))?;
     }
     for dependent in &dependents {
@@ -172,12 +173,12 @@ fn skip_failure<T: Default>(outcome: Result<T, ApiError>, key: &str) -> Result<T
 }
 
 /// Removes the references to `owner` from its dependents, and then removes the owner's orphan finalizer.
-async fn orphan(objects: &Objects, owner: &Found, dependents: &[Found]) -> Result<(), ApiError> {
+async fn orphan(objects: &Objects, now: Timestamp, owner: &Found, dependents: &[Found]) -> Result<(), ApiError> {
     let is_owner = |reference: &OwnerReference| reference.uid == owner.meta.uid;
     for dependent in dependents.iter().filter(|found| found.meta.owner_references.iter().any(is_owner)) {
-        edit(objects, dependent.kind, &dependent.meta, |object| drop_owner(object, &owner.meta.uid)).await?;
+        edit(objects, now, dependent.kind, &dependent.meta, |object| drop_owner(object, &owner.meta.uid)).await?;
     }
-    edit(objects, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await
+    edit(objects, now, owner.kind, &owner.meta, |object| drop_finalizer(object, ORPHAN_FINALIZER)).await
 }
 
 /// Deletes a dependent if all its owners are gone. Returns whether the dependent was deleted.
@@ -242,7 +243,13 @@ async fn is_alive(objects: &Objects, namespace: &str, owner: &OwnerReference) ->
 }
 
 /// Updates an object if it still exists. A write conflict is left to the next pass.
-async fn edit(objects: &Objects, kind: &Kind, meta: &Meta, change: impl Fn(&mut Value)) -> Result<(), ApiError> {
+async fn edit(
+    objects: &Objects,
+    now: Timestamp,
+    kind: &Kind,
+    meta: &Meta,
+    change: impl Fn(&mut Value),
+) -> Result<(), ApiError> {
     let key = kind.info.key(&meta.namespace, &meta.name);
     let Some(held) = stored::get(objects, kind, &key, Consistency::Linearizable).await? else { return Ok(()) };
     if stored::meta(&held.object, "uid") != meta.uid {
@@ -253,6 +260,10 @@ async fn edit(objects: &Objects, kind: &Kind, meta: &Meta, change: impl Fn(&mut 
     let txn = if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
         let mut txn = Txn::delete(key, held.revision);
         txn.ops.extend(crate::copies::orphan_records(&kind.info, &object));
+        // Orphaning keeps an object's dependents, but a user's certificates are not among them.
+        if admission::is::<User>(&kind.info) {
+            txn.ops.push(revoke_user(&*objects.store, &meta.name, now).await?);
+        }
         txn
     } else {
         let value = stored::encode(objects, kind, &key, &object)?;

@@ -157,6 +157,23 @@ async fn empty_namespace_is_deleted_immediately_and_default_is_protected() {
     assert_eq!((missing.code, missing.message()), (404, "namespaces \"team\" not found"));
 }
 
+// Promise: security/deleted-users
+#[tokio::test]
+async fn deleting_a_user_revokes_the_certificates_even_if_dependents_are_orphaned() {
+    let hub = Hub::start().await;
+    let users = "/apis/fluvial.io/v1alpha1/users";
+    for (name, query) in [("ann", ""), ("bob", "?propagationPolicy=Orphan")] {
+        let (key, _) = fluvial_hub_core::revocations::user_revocation(name, Timestamp::now());
+        let revocation = || hub.state.objects.store.get(&key, fluvial_raft::Consistency::Linearizable);
+        hub.post(users, &json!({ "metadata": { "name": name } })).await.ok(201);
+        assert!(revocation().await.unwrap().is_none());
+        hub.delete(&format!("{users}/{name}{query}")).await.ok(200);
+        collect_garbage(&hub.state.objects, &SystemClock).await.unwrap();
+        assert_eq!(hub.get(&format!("{users}/{name}")).await.code, 404);
+        assert!(revocation().await.unwrap().is_some(), "{name}");
+    }
+}
+
 #[tokio::test]
 async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead() {
     use fluvial_hub_core::revocations::{record_issue, user_revocation};
