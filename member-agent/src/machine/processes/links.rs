@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 /// The search delays the job's start, so it covers only the topmost entries.
 const MAX_ENTRIES: usize = 20_000;
+/// On a slow source, the search ends after this time even if it has covered fewer entries.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A warning about the first link that leads out of `part`, which the job sees at `mount_path`.

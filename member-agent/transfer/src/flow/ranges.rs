@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+/// The most ranges into which the read of one part is split.
 const MOST: u64 = 8;
 /// Reads that are faster than this are not split, because the additional requests would cost more time than they save.
 const SLOW: Duration = Duration::from_millis(600);
