@@ -236,3 +236,22 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
         assert_eq!(calls.lock().unwrap().len(), CONNECTIONS);
     }
 }
+
+// Promise: migrations/relay
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_is_served_only_to_its_reader_and_only_until_the_operation_ends() {
+    let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
+    let [a, b, c] = ["a", "b", "c"].map(|cluster| Agent::new(&authority, cluster));
+    let (_server, address) = a.listen().await;
+    let assignment = a.serve(OPERATION, "b");
+    let connect =
+        |agent: &Agent| agent.handler.awaited.connections(&agent.dialler, &direct("a", &address), OPERATION).unwrap();
+    let connections = connect(&b);
+    assert_eq!(read_at_last(&connections).await, "of a");
+
+    let refused = read(&connect(&c)).await.unwrap_err();
+    assert!(refused.to_string().contains("is not served to this caller"), "{refused}");
+    drop(assignment);
+    let ended = read(&connections).await.unwrap_err();
+    assert!(ended.to_string().contains("is not served to this caller"), "{ended}");
+}

@@ -125,7 +125,6 @@ fn operations_that_outlive_their_dataset_write_nothing() {
     assert!(mirror.join("first").exists() && !mirror.join("second").exists());
 }
 
-// Promise: scheduling/dataset-renamed
 #[test]
 fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     let up = with_storages();

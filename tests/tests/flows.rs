@@ -120,6 +120,63 @@ fn dependent_of_an_unsuccessful_operation_reports_it_and_does_not_run() {
     assert!(refused.contains("runAfter") && refused.contains("the operation itself"), "{refused}");
 }
 
+/// A fleet whose cluster `onprem` has the dataset `tree` and a Placement for it.
+fn with_placed_dataset() -> Up {
+    let up = Up::start(1, &["onprem"]);
+    let source = up.folder().join("source");
+    tree::make(&source, 35, 5, 1000);
+    up.api.path_dataset("tree", &source);
+    up.api.fluvial(&["placement", "create", "near", "--dataset", "tree", "--cluster", "onprem"]).unwrap();
+    up
+}
+
+// Promise: scheduling/run-after
+#[test]
+fn a_dry_run_does_not_wait_for_its_predecessor() {
+    const NEVER: &str = "DataLoad/never";
+    let up = with_placed_dataset();
+    let api = &up.api;
+    api.path_storage("disk", "onprem", &up.folder().join("disk"));
+    let vault = file_uri(&up.folder().join("vault"));
+    let vault =
+        ["repository", "create", "vault", "--uri", &vault, "--cluster", "onprem", "--password", "correct horse"];
+    api.fluvial(&vault).unwrap();
+    let job =
+        json!({ "dataset": { "name": "tree", "mountPath": "/mnt" }, "processor": { "script": { "source": "true" } } });
+
+    for mut planned in [
+        load("load", NEVER),
+        migration("migration", NEVER, "disk"),
+        operation("DataBackup", "backup", NEVER, json!({ "dataset": "tree", "repository": "vault" })),
+        operation("DataProcess", "job", NEVER, job),
+    ] {
+        planned["spec"]["dryRun"] = json!(true);
+        api.apply(&planned.to_string()).unwrap();
+        let kind = planned["kind"].as_str().unwrap().to_lowercase();
+        let name = planned["metadata"]["name"].as_str().unwrap();
+        api.wait_until(&kind, name, "/status/reason", |reason| reason == "DryRun");
+    }
+}
+
+// Promise: scheduling/priority
+#[test]
+fn a_step_without_a_priority_has_that_of_its_flow() {
+    let up = with_placed_dataset();
+    let steps = json!([
+        { "name": "plain", "kind": "DataLoad", "spec": { "dataset": { "name": "tree" } } },
+        { "name": "own", "kind": "DataLoad", "spec": { "dataset": { "name": "tree" }, "priority": 2 } },
+    ]);
+    let flow = json!({
+        "apiVersion": "fluvial.io/v1alpha1", "kind": "DataFlow", "metadata": { "name": "flow" },
+        "spec": { "priority": 7, "steps": steps },
+    });
+    up.api.apply(&flow.to_string()).unwrap();
+    up.api.wait_until("dataflow", "flow", "/status/phase", |phase| phase == "Complete");
+    for (name, priority) in [("flow-plain", 7), ("flow-own", 2)] {
+        assert_eq!(up.api.get("dataload", name).unwrap()["spec"]["priority"], priority, "{name}");
+    }
+}
+
 /// The example flow from `deploy/examples`.
 const TRAINING: &str = include_str!("../../deploy/examples/training.yaml");
 

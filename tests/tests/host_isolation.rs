@@ -194,14 +194,37 @@ fn a_users_job_that_runs_as_root_sees_no_closed_path_and_has_few_privileges() {
     run(user, &format!("dataset create own --mount {at}/ours --wait"));
 
     let script = format!(
-        "grep -ls marker {at}/home/notes {at}/home/.ssh/key; readlink /proc/self/ns/ipc; \
+        "id -u; grep -ls marker {at}/home/notes {at}/home/.ssh/key; readlink /proc/self/ns/ipc; \
          grep -E '^(CapEff|NoNewPrivs):' /proc/self/status | cut -f2"
     );
     let output = job_output(user, "looks", &script);
     let lines: Vec<&str> = output.lines().collect();
-    let [readable, ipc_namespace, capabilities, no_new_privileges] = lines[..] else { panic!("{output}") };
+    let [uid, readable, ipc_namespace, capabilities, no_new_privileges] = lines[..] else { panic!("{output}") };
+    assert_eq!(uid, "0");
     assert_eq!(readable, format!("{at}/home/notes"));
     assert_ne!(Path::new(ipc_namespace), fs::read_link("/proc/self/ns/ipc").unwrap());
     assert_eq!(u64::from_str_radix(capabilities, 16).unwrap() & (SYS_PTRACE | SYS_ADMIN | MKNOD), 0);
     assert_eq!(no_new_privileges, "1");
+}
+
+// Promise: processes/unconfined
+#[test]
+fn a_users_job_that_cannot_be_confined_does_not_run() {
+    let mut fleet = Federation::start(1, &[]);
+    let top = fleet.folder().to_owned();
+    let at = top.display();
+    mark(&top, &["home/.ssh/key", "ours/file"]);
+    fleet.agent_environment.push(("HOME".to_owned(), format!("{at}/home")));
+    fleet.add_member("a");
+    let user = &editor(&fleet.api, &top);
+    run(user, &format!("dataset create own --mount {at}/ours --wait"));
+
+    run(user, &format!("process own --name refused --mount-path {at}/home/.ssh/data -- echo begun"));
+
+    let ended =
+        user.wait_until("dataprocess", "refused", "/status/phase", |phase| phase == "Complete" || phase == "Failed");
+    assert_eq!(ended["status"]["reason"], "NotStarted", "{ended}");
+    assert!(ended["status"]["message"].as_str().unwrap().contains(CLOSED), "{ended}");
+    assert!(!try_run(user, "op logs refused").is_ok_and(|log| log.contains("begun")));
+    assert!(!top.join("home/.ssh/data").exists());
 }

@@ -53,6 +53,19 @@ fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     }
 }
 
+// Promise: processes/isolation
+#[test]
+fn a_job_runs_in_a_cgroup_that_has_its_cpu_limit() {
+    let federation = start();
+    // The two files are those of cgroups v2 and v1. Both begin with the microseconds that the job may use in 100 ms.
+    let script = "group=$(grep -o '/fluvial-process-.*' /proc/self/cgroup | head -n 1); cd /sys/fs/cgroup; \
+                  cat .$group/cpu.max 2>/dev/null || cat cpu$group/cpu.cfs_quota_us";
+    let ended = outcome(&federation.api, "half", "blobs", &json!({ "cpu": "500m" }), script);
+    assert!(ended.starts_with("Complete"), "{ended}");
+    let log = federation.api.fluvial(&["op", "logs", "half"]).unwrap();
+    assert_eq!(log.split_whitespace().next(), Some("50000"), "{log}");
+}
+
 // Promise: processes/needs-root
 #[test]
 fn a_job_fails_at_once_on_an_agent_that_cannot_mount() {

@@ -128,3 +128,50 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, connect::Error> {
         .keep_alive_timeout(PING_TIMEOUT);
     Ok(endpoint)
 }
+
+#[cfg(test)]
+mod tests {
+    use fluvial_certs::{Authority, Bundle, KeyPair, SubjectAltName};
+    use jiff::Timestamp;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+
+    // Promise: routes/ciphertext
+    #[tokio::test]
+    async fn a_session_through_a_hub_is_made_only_with_the_other_agent() {
+        let domain = TrustDomain::new("test.example").unwrap();
+        let authority = Authority::generate(domain.clone(), Timestamp::now()).unwrap();
+        let issue = |identity: &Identity, names: &[SubjectAltName]| {
+            let key = KeyPair::generate().unwrap();
+            let day = Duration::from_secs(86_400);
+            let leaf = authority.issue_for_key(&key, identity, names, Timestamp::now(), day).unwrap();
+            let bundle = Bundle::new(&leaf.cert_pem, &key, &authority.cert_pem()).unwrap();
+            Arc::new(Reloadable::new(bundle, &[ALPN_H2]).unwrap())
+        };
+        let agent = |name: &str| issue(&Identity::Cluster { name: name.to_owned() }, &[]);
+        let hub = issue(&Identity::Hub { id: 1 }, &[SubjectAltName::from_host("127.0.0.1")]);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let disk = tempfile::tempdir().unwrap();
+        let dialler = Dialler::new(agent("b"), domain, Denials::open(disk.path()).unwrap());
+        dialler.splices.set_hub(&listener.local_addr().unwrap().to_string());
+
+        for (other_end, is_accepted) in [(agent("a"), true), (agent("c"), false), (hub.clone(), false)] {
+            // The mock hub grants the request, and then `other_end` answers on the bare connection.
+            let answer = Box::pin(async {
+                let (connection, _) = listener.accept().await.unwrap();
+                let mut session = TlsAcceptor::from(hub.server_config()).accept(connection).await.unwrap();
+                let mut request = vec![0; usize::from(session.read_u16().await.unwrap())];
+                session.read_exact(&mut request).await.unwrap();
+                session.write_u16(0).await.unwrap();
+                session.flush().await.unwrap();
+                TlsAcceptor::from(other_end.server_config()).accept(session.into_inner().0).await.map(Box::new)
+            });
+            let dial = Box::pin(async { Box::pin(dialler.dial_through_hub("a", "op")).await.map(Box::new) });
+            let (dialled, answered) = tokio::join!(dial, answer);
+            assert_eq!([dialled.is_ok(), answered.is_ok()], [is_accepted; 2], "{:?}", dialled.err());
+        }
+    }
+}

@@ -123,6 +123,7 @@ async fn copy_survives_thirty_interruptions() {
     }
 }
 
+// Promise: migrations/transient
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_listing_is_an_error_not_a_truncated_tree() {
     // The OSS signature version is irrelevant here.

@@ -249,6 +249,7 @@ async fn limits_stop_a_pass_before_it_changes_anything() {
     assert_eq!(fs::read(bench.path("mirror/new/9")).unwrap(), bytes(9, 9));
 }
 
+// Promise: migrations/report
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_files_are_reported_and_the_next_run_copies_only_them() {
     let (minio, azurite, bench) = (Minio::start(), Azurite::start(), Bench::new());

@@ -207,6 +207,7 @@ mod tests {
         );
     }
 
+    // Promise: migrations/minio-uri
     #[test]
     fn missing_endpoint_scheme_is_inferred_from_the_port() {
         for (name, text, expected) in [

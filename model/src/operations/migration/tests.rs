@@ -312,6 +312,7 @@ fn a_finished_copy_becomes_a_home_and_the_operation_ends_at_once() {
     assert_eq!((homes[0].storage.as_str(), homes[0].cluster.as_str(), homes[0].state), ("st", "b", HomeState::Ready));
 }
 
+// Promise: migrations/old-copies
 #[test]
 fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
     for (mode, expected) in [(MigrateMode::Move, HomeState::Removing), (MigrateMode::Copy, HomeState::Ready)] {
@@ -359,6 +360,8 @@ fn a_copy_of_a_home_with_another_root_is_removed_and_the_operation_fails() {
     assert_eq!((end.status.operation.phase, end.status.operation.reason.as_str()), (OperationPhase::Failed, "Corrupt"));
 }
 
+// Promise: migrations/cleanup
+// Promise: scheduling/cancel
 #[test]
 fn cancelled_migration_ends_only_after_cleanup() {
     let mut world = world();
@@ -370,6 +373,7 @@ fn cancelled_migration_ends_only_after_cleanup() {
     assert_eq!((end.status.operation.phase, end.remove_finalizer), (OperationPhase::Cancelled, true));
 }
 
+// Promise: migrations/one-at-a-time
 #[test]
 fn a_second_migration_of_a_dataset_waits_for_the_first() {
     let world = world();

@@ -233,6 +233,8 @@ fn status_mirrors_the_latest_run_and_cancel_stops_scheduling() {
     assert!(played.reconcile(at(1_000_000_200), &[]).is_none());
     assert!(played.reconcile(at(1_000_000_201), &[]).is_none());
     assert_eq!(played.status.phase, OperationPhase::Cancelled);
+    let phases: Vec<OperationPhase> = played.runs.values().map(|run| run.phase).collect();
+    assert_eq!(phases, [OperationPhase::Complete, OperationPhase::Cancelled]);
     let before = played.status.clone();
     played.reconcile(at(1_000_000_300), &[]);
     assert_eq!(played.status, before);
