@@ -458,3 +458,25 @@ fn a_backup_whose_check_fails_forgets_no_snapshot() {
     assert!(failure.contains("retention was not applied; the check found"), "{failure}");
     assert_eq!(fs::read_dir(repository.join("snapshots")).unwrap().count(), 3);
 }
+
+// Promise: backups/contents
+#[test]
+fn a_snapshot_has_the_dataset_and_the_placements_that_name_it() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    let repository = up.folder().join("repository");
+    tree::make(&source, 1, 5, 100);
+    for name in ["d", "other"] {
+        api.path_dataset(name, &source);
+        api.fluvial(&["placement", "create", name, "--dataset", name, "--wait"]).unwrap();
+    }
+    path_repository(api, "disk", "a", &repository, &[]);
+    backup(api, "d", "disk", "saved");
+    let entry = restic(&repository, &["dump", "latest", "/default/d.fluvial/dataset.json"]).unwrap();
+    let entry: Value = serde_json::from_str(&entry).unwrap();
+    assert_eq!(entry["catalog"]["spec"]["mounts"][0]["mountPoint"], file_uri(&source));
+    let placements = entry["catalog"]["placements"].as_array().unwrap();
+    assert_eq!(placements.len(), 1);
+    assert_eq!(placements[0]["spec"]["datasets"]["names"][0], "d");
+}

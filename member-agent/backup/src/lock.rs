@@ -240,3 +240,16 @@ impl Shared {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Promise: backups/locks
+    #[test]
+    fn a_lock_of_another_machine_is_stale_after_half_an_hour() {
+        let lock = Content { hostname: format!("not-{}", hostname()), ..Content::own(true) };
+        let is_stale = |minutes| lock.is_abandoned("lock", lock.time + SignedDuration::from_mins(minutes));
+        assert_eq!([0, 29, 31].map(is_stale), [false, false, true]);
+    }
+}

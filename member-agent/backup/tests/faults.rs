@@ -168,3 +168,29 @@ async fn retention_forgets_nothing_if_a_snapshot_that_stays_lacks_data() {
     bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap_err();
     assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 2);
 }
+
+// Promise: backups/locks
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exclusive_lock_keeps_out_a_shared_one() {
+    let bench = Bench::new().await;
+    let nested = bench.with_repository(|repository| repository.locked(true, || repository.locked(false, || ())));
+    assert!(matches!(nested.await.unwrap(), Err(BackupError::Locked { .. })));
+}
+
+// Promise: backups/retention
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_counts_each_dataset_by_itself_and_forgets_nothing_without_a_policy() {
+    let bench = Bench::new().await;
+    fs::write(bench.path("source/f"), "text").unwrap();
+    let mut ids = Vec::new();
+    for name in ["rare", "busy", "busy"] {
+        let mut job = bench.job(&bench.path("source"));
+        job.dataset.name = name.into();
+        ids.push(save(job, &bench.blocks, Arc::default(), CancellationToken::new()).await.unwrap().snapshot.id);
+    }
+    assert_eq!(bench.with_repository(|open| open.prune(&Retention::default(), None)).await.unwrap(), 0);
+    let retention = Retention { last: Some(1), ..Retention::default() };
+    let kept = bench.with_repository(move |open| open.prune(&retention, None).and_then(|_| open.snapshots()));
+    let kept = kept.await.unwrap().0;
+    assert_eq!(kept.iter().map(|snapshot| &snapshot.id).collect::<Vec<_>>(), [&ids[2], &ids[0]]);
+}

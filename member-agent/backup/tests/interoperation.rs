@@ -10,6 +10,7 @@ use fluvial_transfer::{Location, TransferError};
 use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
 
 // Promise: backups/restic
+// Promise: backups/contents
 #[tokio::test]
 async fn restic_lists_checks_and_restores_our_backup() {
     let bench = Bench::new().await;

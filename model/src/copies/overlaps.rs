@@ -289,6 +289,7 @@ mod tests {
         ] {
             let refusal = judge("s3://lake", &occupant(role, namespace, "s3://lake/sales", "b"));
             assert_eq!(refusal, Err(format!("s3://lake overlaps {whose}; go elsewhere")));
+            assert!(judge("s3://lake/sales/inside", &occupant(role, namespace, "s3://lake/sales", "b")).is_err());
         }
     }
 

@@ -218,7 +218,10 @@ fn copies_in_buckets_keep_the_attributes_of_objects() {
     minio.put_object("remote", "d/only-on-disk", b"second");
     run(api, "dataset rescan d --wait", 0, "");
     run(api, "sync d@v --to spare --wait", 0, "without content types, metadata and tags");
+    let is_bare = |conditions: &serde_json::Value| conditions.to_string().contains("AttributesKept");
+    api.wait_until("dataset", "d", "/status/conditions", is_bare);
     run(api, "sync d --to spare --wait", 0, "");
+    api.wait_until("dataset", "d", "/status/conditions", |conditions| !is_bare(conditions));
     assert!(minio.tags("spare", "d/b").contains("vision"));
 }
 
@@ -261,4 +264,17 @@ fn a_cutover_to_an_older_copy_repairs_it_and_keeps_the_later_version() {
     run(api, "sync d --to two --wait", 0, "1 changed");
     assert!(older.join("theirs").exists() && !up.folder().join("two/d/theirs").exists());
     assert_eq!(run(api, "dataset cat d@before-cutover-2:0", 0, ""), "second");
+}
+
+// Promise: protection/restore-points
+#[test]
+fn a_pass_that_a_user_starts_keeps_the_restore_points_too() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    run(api, "protect d --copies 1 --to one --wait", 0, "");
+    (0..10).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
+    run(api, "sync d --to one --max-delete 10 --wait", 0, "");
+    assert_eq!(fs::read_to_string(up.folder().join("one/d/0")).unwrap(), "ransom");
+    assert_eq!(run(api, "dataset cat d@1:0", 0, ""), "file 0");
 }

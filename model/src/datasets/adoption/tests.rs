@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::claim::TaggedVersion;
 use crate::kinds::StorageSpec;
-use crate::kinds::dataset::history::Version;
+use crate::kinds::dataset::history::{RestorePoint, Version};
 use crate::protocol::report::Inventory;
 
 const NOW: Timestamp = Timestamp::constant(1_000_000, 0);
@@ -187,4 +187,15 @@ fn copy_at_the_place_of_another_dataset_is_skipped() {
     };
     let (adoption, dataset) = adopt(&inputs, &described(&lost("one", 2)));
     assert!(dataset.is_none() && adoption.notes[0].contains("overlaps the source of dataset heir"), "{adoption:?}");
+}
+
+// Promise: ownership/restore-points
+#[test]
+fn a_restore_point_whose_time_has_passed_comes_back_with_its_full_time() {
+    let mut world = lost("one", 2);
+    let point =
+        RestorePoint { superseded_time: Some(Timestamp::UNIX_EPOCH), keep_seconds: 60, ..RestorePoint::default() };
+    world.0.status.as_mut().unwrap().versions[0].restore_point = Some(point);
+    let status = adopted("one", None, &described(&world)).status.unwrap();
+    assert_eq!(status.versions[0].restore_point.unwrap().expiry(), Some(NOW + SignedDuration::from_secs(60)));
 }

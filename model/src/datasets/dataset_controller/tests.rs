@@ -1,5 +1,6 @@
 //! Tests of the dataset controller, from the first scan to the removal of homes.
 
+mod copy_conditions;
 mod detached;
 mod mounts;
 mod partial_scans;

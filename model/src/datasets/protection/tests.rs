@@ -16,6 +16,7 @@ use crate::uri::Uri;
 struct World {
     dataset: Dataset,
     rule: CopyRule,
+    is_rule_deleted: bool,
     grants: crate::grants::Grants,
     storages: BTreeMap<String, Storage>,
     clusters: BTreeMap<String, Cluster>,
@@ -52,6 +53,7 @@ impl World {
                 )
                 .unwrap(),
             )]),
+            is_rule_deleted: false,
             operations: Vec::new(),
             grants: Default::default(),
             steady_since: Some(Timestamp::UNIX_EPOCH),
@@ -93,7 +95,8 @@ impl World {
     fn step(&mut self) -> Vec<String> {
         let mut status = self.status().clone();
         availability::reconcile(&self.dataset, &mut status, &self.storages, &self.clusters, self.now);
-        let actions = plan(&self.inputs(&[&self.rule], &self.operations.iter().collect::<Vec<_>>()), &mut status);
+        let rules = if self.is_rule_deleted { Vec::new() } else { vec![&self.rule] };
+        let actions = plan(&self.inputs(&rules, &self.operations.iter().collect::<Vec<_>>()), &mut status);
         let begin = |start: Start| {
             started(&mut status, &start);
             let spec = &start.operation.spec;
@@ -566,4 +569,101 @@ fn restore_points_outlast_their_time_while_the_source_cannot_be_read() {
     world.now += SignedDuration::from_hours(30 * 24);
     world.step();
     assert_eq!(world.restore_points(), [1, 2]);
+}
+
+// Promise: protection/choice
+#[test]
+fn distance_from_the_source_counts_more_than_an_existing_copy() {
+    let mut world = World::new(&json!({ "copies": 1 }));
+    assert_eq!(world.settle(), ["sync one"]);
+    world.dataset.spec.mounts[0].cloud = "one".into();
+    world.rule.metadata.name = "silver".into();
+    world.rule.spec.spread_by = "cloud".into();
+    assert_eq!(chosen(&mut world), ["two"]);
+}
+
+// Promise: protection/at-risk
+#[test]
+fn a_dataset_with_two_copies_is_at_risk_if_its_rule_is_not_met_or_its_source_is_lost() {
+    let risk = |world: &World| world.dataset.redundancy().risk.unwrap_or_default();
+    let mut world = World::protected();
+    assert_eq!(risk(&world), "");
+    world.rule.spec.copies = 5;
+    world.step();
+    assert!(risk(&world).contains("rule gold is not met"), "{}", risk(&world));
+
+    let mut world = World::protected();
+    world.lose_source();
+    world.step();
+    assert!(risk(&world).contains("its source cannot be read"), "{}", risk(&world));
+}
+
+// Promise: protection/paths
+#[test]
+fn a_copy_at_a_named_path_stays_when_the_rule_names_another_place() {
+    let mut world = World::new(&json!({ "copies": 1, "storages": { "names": ["one"], "paths": { "one": "d" } } }));
+    assert_eq!(world.settle(), ["sync one"]);
+    world.rule.spec.storages = serde_json::from_value(json!({ "names": ["two"] })).unwrap();
+    assert_eq!(world.settle(), ["sync@1 two"]);
+    assert_eq!(world.homes(), ["one Ready", "two Ready"]);
+}
+
+// Promise: protection/several-rules
+#[test]
+fn rules_share_the_copy_in_a_storage_and_the_older_one_decides_its_path() {
+    let spec = json!({ "copies": 1, "storages": { "names": ["one"], "paths": { "one": "first" } } });
+    for (path, expected) in [("first", vec!["one"]), ("second", vec![])] {
+        let mut world = World::new(&spec);
+        world.rule.metadata.creation_timestamp = Some(world.now);
+        let mut newer = world.rule.clone();
+        newer.metadata.name = "bronze".into();
+        newer.metadata.creation_timestamp = Some(world.now + SignedDuration::from_hours(1));
+        newer.spec.storages.paths.insert("one".into(), path.into());
+
+        let mut status = world.status().clone();
+        let actions = plan(&world.inputs(&[&newer, &world.rule], &[]), &mut status);
+        assert_eq!(actions.start.len(), 1);
+        assert_eq!(actions.start[0].operation.spec.to.storage.as_ref().unwrap().path, "first");
+        let rules = status.protection.unwrap().rules;
+        assert_eq!(rules[0].storages, expected, "{path}");
+        assert_eq!(rules[1].storages, ["one"]);
+    }
+}
+
+/// A dataset without a rule that has copies in the Storages `one`, which is being drained, and `two`.
+fn draining() -> World {
+    let mut world = World::protected();
+    world.is_rule_deleted = true;
+    world.storages.get_mut("one").unwrap().spec.draining = true;
+    world
+}
+
+// Promise: protection/drain-target
+#[test]
+fn a_drain_merges_two_copies_only_if_no_other_storage_is_left() {
+    let drain = |mut world: World| {
+        let mut begun: Vec<String> = Vec::new();
+        for _ in 0..3 {
+            begun.extend(world.step());
+            world.finish(None);
+        }
+        assert_eq!(world.homes()[..2], ["one Removing", "two Ready"]);
+        begun
+    };
+    assert_eq!(drain(draining()), ["sync@1 three", "verify three"]);
+
+    let mut world = draining();
+    world.storages.retain(|name, _| name == "one" || name == "two");
+    assert_eq!(drain(world), ["verify two"]);
+}
+
+// Promise: protection/drain-target
+#[test]
+fn a_drain_leaves_a_copy_that_is_the_source_and_asks_for_a_cutover() {
+    let mut world = draining();
+    world.dataset.spec.mounts[0].mount_point = "s3://one/d".into();
+    assert_eq!(world.step(), [""; 0]);
+    assert_eq!(world.homes(), ["one Ready", "two Ready"]);
+    let problem = world.status().protection.as_ref().unwrap().drain_problem.clone().unwrap();
+    assert!(problem.contains("`fluvial cutover d --to STORAGE`"), "{problem}");
 }

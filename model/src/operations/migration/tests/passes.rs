@@ -643,3 +643,16 @@ fn a_sync_waits_until_a_restored_hub_has_compared_the_claim() {
     run.known().homes[0].claim.unconfirmed = false;
     assert_eq!(run.step(None).0, OperationPhase::Executing);
 }
+
+// Promise: protection/damage
+#[test]
+fn the_removals_that_a_rule_has_counted_go_towards_the_limit_of_its_pass() {
+    for (counted, expected) in [("0", "Synced"), ("32", "TooManyDeletions")] {
+        let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
+        let key = crate::kinds::datamigrate::RECENTLY_REMOVED.to_owned();
+        run.world.operation.metadata.annotations.insert(key, counted.to_owned());
+        run.step(None);
+        let message = run.pass_with(&mut 32, 0, 8);
+        assert!(message.starts_with(expected), "{message}");
+    }
+}

@@ -60,6 +60,8 @@ fn a_bucket_is_priced_by_where_it_is_and_not_by_who_lists_it() {
     assert!(step(&world.inputs(None, None)).status.operation.message.contains("link night carries nothing"));
 }
 
+// Promise: limits/budget
+// Promise: limits/unknown-place
 #[test]
 fn an_unknown_cost_passes_no_limit() {
     let mut world = clouds("");
@@ -169,4 +171,18 @@ fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
     let mut folder = through("b", "a");
     folder.dataset.spec.mounts[0].mount_point = "file:///data".into();
     assert!(status(&folder).message.ends_with("b does not reach file:///data"));
+}
+
+// Promise: limits/unknown-place
+#[test]
+fn a_source_at_an_unknown_site_gets_the_links_of_the_cluster_that_lists_it() {
+    let mut world = clouds("");
+    world.link("thin", json!({ "from": "a", "to": "b", "bandwidthBytesPerSecond": 1_000_000 }));
+    let plan = world.plan();
+    assert!(!plan.legs[0].from.is_known(), "{:?}", world.legs());
+    assert_eq!((plan.executor.as_str(), plan.seconds, plan.cost), ("b", Some(1000.0), None));
+    world.link("dearest", json!({ "from": "*", "to": "*", "egressPricePerGB": 0.5 }));
+    assert_eq!(world.plan().cost, Some(0.5));
+    world.link("night", json!({ "from": "a", "to": "b", "windows": [{ "start": "02:00", "end": "03:00" }] }));
+    assert!(step(&world.inputs(None, None)).status.operation.message.contains("link night carries nothing"));
 }
