@@ -652,3 +652,33 @@ async fn work_that_needs_a_feature_survives_a_restart_but_no_downgrade() {
         assert!(ledger().entry(&id).is_none(), "{other_agent}");
     }
 }
+
+// Promise: security/private-cache
+#[tokio::test(flavor = "multi_thread")]
+async fn joining_creates_a_private_data_directory() {
+    let bed = Bed::new().await;
+    assert_eq!(bed.data().metadata().unwrap().mode() & 0o777, 0o700);
+}
+
+// Promise: hub-limits/scan-turns
+#[tokio::test(flavor = "multi_thread")]
+async fn hanging_scans_of_one_namespace_do_not_hold_up_another() {
+    let bed = Bed::new().await;
+    bed.write("file", b"1");
+    // This server never answers, so each of its scans keeps its place for longer than the test waits.
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = silent.local_addr().unwrap();
+    for number in 0..40 {
+        let Work::Scan(mut scan) = bed.scan(1) else { unreachable!() };
+        scan.dataset = DatasetKey { namespace: "busy".into(), name: format!("d{number}"), uid: format!("u{number}") };
+        scan.sources = vec![Endpoint::new(Uri::parse(&format!("http://{address}/{number}/")).unwrap())];
+        bed.hub.assign(Work::Scan(scan));
+    }
+    let running = agent(&bed.data()).await;
+    let first = tokio::time::timeout(Duration::from_secs(30), silent.accept()).await.unwrap().unwrap();
+
+    bed.scanned(1).await;
+
+    drop((first, silent));
+    running.shutdown().await;
+}

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::store::Revision;
-use fluvial_raft::{Config, Consistency, ListRequest, RaftStore, Store};
+use fluvial_raft::{Config, Consistency, ListRequest, MarkerError, OpenError, RaftStore, Store};
 
 use crate::common::{Node, cluster, commit, leader_of, put, within};
 
@@ -188,4 +188,14 @@ async fn an_unclosed_catalog_is_reused_and_a_damaged_one_is_rebuilt_from_the_log
         assert_eq!(all(&node.store).await, expected);
         node.stop().await;
     }
+}
+
+// Promise: hubs/store-lock
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_of_a_running_node_cannot_be_opened_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = cluster(1, dir.path(), |_| {}).await.remove(0);
+    let error = RaftStore::open(node.config.clone(), std::sync::Arc::new(crate::common::Plain)).await.err();
+    assert!(matches!(error, Some(OpenError::Marker(MarkerError::InUse { .. }))), "{error:?}");
+    node.stop().await;
 }

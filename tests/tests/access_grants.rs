@@ -15,6 +15,8 @@ fn namespace_allow_only_adds_and_a_dry_run_deletes_nothing() {
     let spec =
         |name| serde_json::from_str::<Value>(&run(&format!("get accessgrant {name} -o json"))).unwrap()["spec"].take();
     assert_eq!([&spec("a")["clusters"], &spec("a")["storages"]], [&json!(["lab"]), &json!(["s"])]);
+    assert_eq!(spec("a")["folders"], json!([{ "cluster": "lab", "path": "/a" }]));
+    assert_eq!(spec("a")["storagePaths"], json!([{ "storage": "s", "path": "public" }]));
     assert_eq!(spec("a.2")["clusterSelector"]["matchExpressions"][0]["values"], json!(["2"]));
     assert!(run("delete accessgrant open --dry-run").contains("Nothing would stop."));
     assert_eq!(spec("open")["namespaces"], json!(["*"]));

@@ -151,3 +151,27 @@ fn hub_reports_etcd_misconfiguration() {
     let error = fluvial(&["hub", "run", "--data-dir", &taken, "--store", "etcd"]).unwrap_err();
     assert!(error.contains("--etcd-endpoints"), "{error}");
 }
+
+// Promise: hubs/etcd-password
+#[test]
+fn a_hub_neither_stores_nor_logs_the_etcd_password() {
+    const PASSWORD: &str = "marker-of-the-etcd-password";
+    let etcd = Etcd::start(1, false);
+    etcd.wait();
+    etcd.ctl(&["user", "add", &format!("root:{PASSWORD}")]).unwrap();
+    etcd.ctl(&["user", "grant-role", "root", "root"]).unwrap();
+    etcd.ctl(&["auth", "enable"]).unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
+    let file = elsewhere.path().join("password").display().to_string();
+    std::fs::write(&file, PASSWORD).unwrap();
+    let endpoints = format!("--etcd-endpoints={}", etcd.endpoints().join(","));
+    let flags = ["--store=etcd", endpoints.as_str(), "--etcd-user=root", "--etcd-password-file", file.as_str()];
+    let mut federation = Federation::start_with_init_arguments(1, &[], &flags);
+    federation.api.fluvial(&["namespace", "create", "team"]).unwrap();
+    federation.stop_hub(1);
+
+    // The folder has the hub's data directory and its log.
+    let grep = |text: &str| Command::new("grep").args(["-rqaF", "-e", text]).arg(federation.folder()).status().unwrap();
+    assert!(grep(&file).success(), "the hub should remember where the password is");
+    assert_eq!(grep(PASSWORD).code(), Some(1));
+}

@@ -98,3 +98,26 @@ fn a_peer_outage_is_logged_once_at_its_start_and_once_at_its_end() {
     let log = until_logged(&federation, "the peer is reachable again");
     assert!(log.lines().count() <= 8, "{log}");
 }
+
+// Promise: hubs/removal-deadline
+#[test]
+fn a_removal_that_would_leave_no_majority_is_cancelled_at_its_deadline() {
+    let mut federation = Federation::start(3, &[]);
+    federation.until_voters(1, 3);
+    let leader = federation.leader();
+    let followers: Vec<usize> = (1..=3).filter(|hub| *hub != leader).collect();
+    federation.kill_hub(followers[1]);
+
+    let leaving = federation.hub_id(followers[0]).to_string();
+    let error = federation.api.fluvial(&["hub", "remove", &leaving, "--timeout", "2s"]).unwrap_err();
+    assert!(error.contains("is still in the fleet"), "{error}");
+    wait_for(DEADLINE, "the removal to be cancelled", || {
+        let cancelled = federation.api.query("select name from audit where verb = 'cancel' and resource = 'hubs'")?;
+        if cancelled[0]["name"] == leaving.as_str() { Ok(()) } else { Err(cancelled.to_string()) }
+    });
+
+    // The removal would be possible now, but is not taken up again.
+    federation.run_hub(followers[1]);
+    wait_for(DEADLINE, "the hub to come back", || federation.serves(followers[1]));
+    federation.until_voters(1, 3);
+}

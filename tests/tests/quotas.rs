@@ -126,6 +126,8 @@ fn caches_stay_within_the_quota() {
     until(api, ("cachelocation", "e.a"), "cachedBytes", 6 * FILE);
 }
 
+// Promise: security/csv
+// Promise: security/terminals
 #[test]
 fn text_stays_text_and_oversized_input_names_the_limit() {
     let up = Up::start(1, &["a"]);

@@ -231,6 +231,7 @@ mod tests {
     #[test]
     fn a_jump_is_trusted_only_as_far_as_it_has_lasted() {
         assert_eq!(trusted_after(&[(1, 4)]), 4);
+        assert_eq!(trusted_after(&[(1, 6)]), 0);
         for jump in [2 * DAY, -2 * DAY, 365 * DAY, -365 * DAY] {
             assert_eq!(trusted_after(&[(59, jump)]), 0);
             assert_eq!(trusted_after(&[(61, jump)]), jump);

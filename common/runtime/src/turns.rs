@@ -133,6 +133,7 @@ mod tests {
         }
     }
 
+    // Promise: hub-limits/scan-turns
     #[test]
     fn tenants_alternate_however_long_their_queues_are() {
         let turns = Turns::new(1);

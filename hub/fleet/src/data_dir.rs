@@ -433,3 +433,19 @@ impl DataDirectory {
         Ok(files::write_public(&self.file("cert.pem"), pem)?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::DataDirectory;
+
+    // Promise: security/private-cache
+    #[test]
+    fn the_directory_of_a_new_hub_is_private() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("hub");
+        DataDirectory::new(&path).prepare().unwrap();
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o700);
+    }
+}

@@ -101,6 +101,7 @@ pub(super) fn refused(work: &Work, allowed: Option<&Path>, caches: bool) -> Opti
 mod tests {
     use std::fs;
 
+    use fluvial_model::engines::{EngineMount, EngineWork};
     use fluvial_model::protocol::desired::{DatasetKey, Endpoint, RemoveWork, ScanWork, ServeWork};
 
     use super::*;
@@ -164,5 +165,36 @@ mod tests {
         });
         assert_eq!(reason(&remove, false), Some(Reason::Unreachable));
         assert_eq!(reason(&remove, true), None);
+    }
+
+    // Promise: grants/left-out
+    #[test]
+    fn users_cannot_mount_in_or_over_a_closed_path() {
+        let bed = tempfile::tempdir().unwrap();
+        let top = real_path(bed.path());
+        fs::create_dir_all(top.join("home/keys")).unwrap();
+        protected::close(&top.join("home/keys"));
+        for (directory, is_refused) in [("home", true), ("home/keys/mount", true), ("home/mount", false)] {
+            let checked = check_users_mount_point(&FolderAccess::Open, &top.join(directory));
+            assert_eq!(checked.is_err(), is_refused, "{directory}: {checked:?}");
+        }
+    }
+
+    // Promise: security/identity-files
+    #[test]
+    fn a_directory_with_a_protected_path_is_neither_mounted_over_nor_given_to_an_engine() {
+        let bed = tempfile::tempdir().unwrap();
+        let top = real_path(bed.path());
+        fs::create_dir_all(top.join("home/keys")).unwrap();
+        protected::add(&top.join("home/keys"));
+        for (name, is_refused) in [("home", true), ("home/data", false)] {
+            let directory = top.join(name);
+            assert_eq!(check_mount_point(&directory).is_err(), is_refused, "{name}");
+            let mount_point = format!("file://{}", directory.display());
+            let endpoint = Endpoint::new(Uri::parse(&mount_point).unwrap());
+            let mounts = vec![EngineMount { mount_point, name: "m".into(), read_only: true, endpoint }];
+            let engine = Work::Engine(EngineWork { mounts, ..EngineWork::default() });
+            assert_eq!(refused(&engine, None, true).is_some(), is_refused, "{name}");
+        }
     }
 }

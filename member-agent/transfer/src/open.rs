@@ -123,3 +123,22 @@ impl Location {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Location;
+
+    // Promise: security/metadata-services
+    /// Only text is judged here: no backend is opened, and nothing is resolved or dialled.
+    #[test]
+    fn the_check_of_a_location_covers_its_uri_and_its_endpoint() {
+        for (server, is_refused) in [("http://169.254.169.254", true), ("http://127.0.0.1:9000", false)] {
+            let mut plain = Location::new("s3://bucket");
+            plain.options.insert("endpoint".to_owned(), server.to_owned());
+            let mut secret = Location::new("s3://bucket");
+            secret.secrets.insert("endpoint".to_owned(), server.to_owned().into());
+            let refusals = [Location::new(server), plain, secret].map(|location| location.check().is_err());
+            assert_eq!(refusals, [is_refused; 3], "{server}");
+        }
+    }
+}

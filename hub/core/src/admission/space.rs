@@ -66,6 +66,7 @@ mod tests {
     use super::*;
 
     // Promise: hubs/deletion-frees
+    // Promise: hubs/low-space
     #[test]
     fn without_room_work_can_be_stopped_but_not_started() {
         let space = Space::default();

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fluvial_certs::{Bundle, KeyPair};
 use fluvial_model::kinds::cluster::CLUSTER_FINALIZER;
 use fluvial_model::kinds::{Cluster, ClusterState};
@@ -196,5 +198,32 @@ async fn a_certificate_is_renewed_for_the_same_cluster_until_it_is_removed() {
 
     let mut unknown = AgentServiceClient::new(hub.channel(Some(&cluster("beta"))));
     assert_eq!(unknown.renew(request).await.unwrap_err().code(), Code::PermissionDenied);
+    hub.hub.shutdown().await;
+}
+
+// Promise: security/hashed-tokens
+#[tokio::test(flavor = "multi_thread")]
+async fn the_store_holds_the_secret_of_no_token() {
+    let hub = TestHub::start().await;
+    let users = "/apis/fluvial.io/v1alpha1/users";
+    let (status, _) = hub.rest(Some(&user()), "POST", users, json!({ "metadata": { "name": "bob" } })).await;
+    assert_eq!(status, StatusCode::CREATED);
+    let credentials = format!("{users}/bob/credentials");
+    let (status, body) = hub.rest(Some(&user()), "POST", &credentials, json!({ "token": true })).await;
+    assert_eq!(status, StatusCode::CREATED);
+    let issued: Value = serde_json::from_slice(&body).unwrap();
+    let join_token = hub.token("alpha").await;
+    join(&hub, &join_token, "alpha", &KeyPair::generate().unwrap()).await.unwrap();
+
+    let listing = fluvial_raft::Store::list(hub.hub.store(), fluvial_raft::ListRequest::default()).await.unwrap();
+    let is_stored = |text: &str| listing.items.iter().any(|item| String::from_utf8_lossy(&item.value).contains(text));
+    for token in [join_token.as_str(), issued["token"].as_str().unwrap()] {
+        // Both kinds of token begin with a prefix, an id and the secret.
+        let parts: Vec<&str> = token.split('.').collect();
+        let secret = URL_SAFE_NO_PAD.decode(parts[2]).unwrap();
+        let hex: Vec<String> = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert!(is_stored(parts[1]), "the token {} should have a record", parts[1]);
+        assert!(!is_stored(parts[2]) && !is_stored(&hex.concat()), "the secret of {} is stored", parts[1]);
+    }
     hub.hub.shutdown().await;
 }

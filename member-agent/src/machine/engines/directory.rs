@@ -207,6 +207,7 @@ fn remove_mount_points(directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    // Promise: security/secrets-on-disk
     #[test]
     fn only_the_secrets_of_the_assignment_stay() {
         let folder = tempfile::tempdir().unwrap();

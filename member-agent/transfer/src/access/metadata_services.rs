@@ -78,6 +78,10 @@ mod tests {
         {
             check(uri).expect_err(uri);
         }
+        for host in ["0xa9fea9fe", "0251.0376.0251.0376", "169.254.170.2", "169.254.170.23", "169.254.0.23"] {
+            check(host).expect_err(host);
+        }
+        check("http://[fd20:ce::254]").unwrap_err();
         for uri in ["s3://bucket/169.254.169.254", "http://169.254.0.47", "127.0.0.1:9000", "file:///data"] {
             check(uri).expect(uri);
         }

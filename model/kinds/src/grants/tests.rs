@@ -120,3 +120,29 @@ fn a_path_counts_only_in_a_granted_storage() {
         assert!(!grants.allows("a", &Need::copy(("a", "d"), "other", path)), "{path}");
     }
 }
+
+// Promise: grants/labels
+#[test]
+fn every_selector_reserves_its_labels_on_its_own_kind() {
+    let none = crate::selector::Labels::new();
+    let gold = crate::selector::Labels::from([("tier".to_owned(), "gold".to_owned())]);
+    let fields = [
+        ("Namespace", "namespaceSelector"),
+        ("Cluster", "clusterSelector"),
+        ("Storage", "storageSelector"),
+        ("BackupRepository", "repositorySelector"),
+    ];
+    for selector in [
+        json!({ "matchLabels": { "tier": "gold" } }),
+        json!({ "matchExpressions": [{ "key": "tier", "operator": "In", "values": ["gold"] }] }),
+    ] {
+        for (selected, field) in fields {
+            let grants = fleet(&json!({ field: selector }));
+            for (kind, _) in fields {
+                assert_eq!(grants.changed_label(kind, &none, &gold).is_some(), kind == selected, "{field}: {kind}");
+            }
+            assert!(grants.changed_label(selected, &gold, &none).is_some(), "{field}");
+            assert!(grants.changed_label(selected, &gold, &gold).is_none(), "{field}");
+        }
+    }
+}

@@ -127,6 +127,7 @@ fn keys_of_a_nearby_place_go_only_to_its_own_clusters() {
 }
 
 // Promise: grants/choices
+// Promise: grants/granted
 #[test]
 fn only_the_folders_that_users_name_are_confined() {
     let (grants, clusters, object, dataset) = (grants(), clusters(), object(false), dataset("eu", "file:///data/x"));
@@ -179,5 +180,20 @@ fn an_administrators_source_is_confined_where_users_can_put_links() {
             &route::mount_endpoints(&dataset),
         );
         assert_eq!(sent.unwrap()[0].folder_access.granted().is_some(), is_confined);
+    }
+}
+
+// Promise: grants/nested
+#[test]
+fn a_storage_in_a_folder_needs_a_grant_for_its_cluster() {
+    let grants = grants();
+    let object = object(false);
+    for (cluster, uri, is_refused) in
+        [("eu", "file:///srv", false), ("us", "file:///srv", true), ("us", "s3://lake/x", false)]
+    {
+        let mut granted = storage(cluster, uri);
+        granted.metadata.name = "two".into();
+        let refusal = Scope::of(&grants, &object).copy_refusal(&granted, true);
+        assert_eq!(refusal.is_some(), is_refused, "{uri} in {cluster}: {refusal:?}");
     }
 }

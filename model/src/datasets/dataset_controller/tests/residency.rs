@@ -40,6 +40,7 @@ fn a_folder_stays_with_its_tainted_machine_and_a_bucket_moves_on() {
 }
 
 // Promise: grants/any-place
+// Promise: grants/choices
 // Promise: grants/refusals
 #[test]
 fn even_an_administrators_bucket_is_scanned_within_the_grant() {
@@ -52,6 +53,8 @@ fn even_an_administrators_bucket_is_scanned_within_the_grant() {
     assert!(world.plan().status.source_problem().unwrap().contains("its AccessGrants: europe"));
 }
 
+// Promise: grants/any-place
+// Promise: grants/choices
 // Promise: grants/narrowed
 #[test]
 fn caches_and_mounts_leave_a_cluster_unless_an_administrator_mounts_there() {
