@@ -74,7 +74,7 @@ impl Bucket {
         mut call: impl AsyncFnMut(&Arc<Objects>) -> Result<T, TransferError>,
     ) -> io::Result<T> {
         let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
-        let mut failing_since = None;
+        let mut failing_since: Option<Instant> = None;
         loop {
             match call(&self.store()).await {
                 Err(error) if is_outage(&error) && failing_since.is_none() => {
@@ -82,7 +82,7 @@ impl Bucket {
                     tracing::warn!(error, "a call waits for the source, for up to {SOURCE_TIMEOUT:?}");
                     failing_since = Some(Instant::now());
                 }
-                Err(error) if is_outage(&error) && failing_since.is_some_and(|it| it.elapsed() < SOURCE_TIMEOUT) => {}
+                Err(error) if failing_since.is_some_and(|since| is_repeated(&error, since.elapsed())) => {}
                 ended => return ended.map_err(|error| to_io_error(&error)),
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -112,6 +112,11 @@ impl Bucket {
 fn is_outage(error: &TransferError) -> bool {
     use TransferError::{Changed, Io, SourceChanged};
     error.is_transient() && !matches!(error, Changed { .. } | SourceChanged { .. } | Io { .. })
+}
+
+/// Whether a call that has been failing for this long is sent again after `error`.
+fn is_repeated(error: &TransferError, failing_for: Duration) -> bool {
+    is_outage(error) && failing_for < SOURCE_TIMEOUT
 }
 
 /// Maps a store error to an errno.
@@ -144,4 +149,21 @@ pub(super) fn nanoseconds(time: SystemTime) -> i64 {
 pub(super) fn system_time(nanoseconds: i64) -> SystemTime {
     let distance = Duration::from_nanos(nanoseconds.unsigned_abs());
     if nanoseconds < 0 { SystemTime::UNIX_EPOCH - distance } else { SystemTime::UNIX_EPOCH + distance }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Promise: writable-mounts/store-outage
+    #[test]
+    fn a_call_is_repeated_for_five_minutes_of_an_outage_and_then_fails_with_eio() {
+        let outage = TransferError::Unreachable { op: "write", backend: "a store".to_owned(), why: String::new() };
+        assert!(is_repeated(&outage, Duration::from_secs(299)));
+        assert!(!is_repeated(&outage, Duration::from_secs(300)));
+        assert_eq!(to_io_error(&outage).raw_os_error(), Some(libc::EIO));
+
+        let full = TransferError::NoSpace { op: "write", backend: "a store".to_owned(), path: String::new() };
+        assert!(!is_repeated(&full, Duration::ZERO));
+    }
 }

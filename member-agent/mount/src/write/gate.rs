@@ -78,12 +78,16 @@ impl Gate {
     /// Blocks until a call may proceed. During a hold, calls still proceed while files are open for writing, so that
     /// the writers can finish.
     pub(super) fn enter(self: &Arc<Self>, effect: Effect) -> io::Result<Permit> {
+        self.enter_within(effect, TIMEOUT)
+    }
+
+    fn enter_within(self: &Arc<Self>, effect: Effect, timeout: Duration) -> io::Result<Permit> {
         let mut state = self.state();
         if effect == Effect::OpensForWriting {
             let waited = self.released.wait_timeout_while(state, DRAIN_TIMEOUT, |state| state.hold.is_some());
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        let waited = self.released.wait_timeout_while(state, TIMEOUT, |state| state.hold.is_some() && state.files == 0);
+        let waited = self.released.wait_timeout_while(state, timeout, |state| state.hold.is_some() && state.files == 0);
         let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         if wait.timed_out() {
             return Err(errno(libc::ETIMEDOUT));
@@ -130,5 +134,15 @@ mod tests {
             gate.set_hold(None);
             assert_eq!(admitted.recv_timeout(Duration::from_secs(60)), Ok(true));
         });
+    }
+
+    // Promise: writable-mounts/hold-end
+    #[test]
+    fn a_call_that_never_learns_the_end_of_a_hold_fails_instead_of_writing() {
+        let gate = Arc::new(Gate::default());
+        gate.set_hold(Some("cutover".to_owned()));
+        let refusal = gate.enter_within(Effect::Changes, Duration::from_millis(1)).err();
+        assert_eq!(refusal.and_then(|error| error.raw_os_error()), Some(libc::ETIMEDOUT));
+        assert_eq!(gate.state().calls, 0);
     }
 }
