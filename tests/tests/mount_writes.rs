@@ -153,6 +153,7 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     api.wait_until("dataset", "set", "/status/root", |root| *root != before);
 }
 
+// Promise: writable-mounts/durable-close
 // Promise: writable-mounts/rescan
 // Promise: writable-mounts/symlink-escape
 // Promise: writable-mounts/unlink-open
@@ -349,6 +350,7 @@ fn home_size(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path: &str) -
     read_from_backend(kind, folder, minio, path).map(|contents| contents.len())
 }
 
+// Promise: writable-mounts/staged-loss
 // Promise: writable-mounts/process-crash
 #[test]
 fn a_killed_process_loses_nothing_that_was_written_to_a_folder() {
@@ -612,5 +614,28 @@ fn a_write_that_the_bucket_refuses_fails_the_call_and_loses_no_file() {
     assert_eq!(nix::unistd::close(written("denied-close")), Err(nix::errno::Errno::EACCES));
     assert_eq!(errno(fs::rename(mount.directory.join("first"), mount.directory.join("denied-name"))), libc::EACCES);
     assert_eq!(minio.get_object("home", "set/first"), b"first");
+    mount.end(&up.api);
+}
+
+// Promise: writable-mounts/source-update
+#[test]
+fn an_open_file_is_stored_with_a_rotated_key() {
+    let mut minio = Minio::start();
+    let up = Up::start(1, &["a"]);
+    writable_dataset(&up.api, HomeKind::Bucket, "ReadWriteMany", up.folder(), Some(&minio));
+    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    // It is written only later, because every child process of the test would upload it.
+    let mut open = File::options().append(true).open(mount.directory.join("first")).unwrap();
+
+    minio.rotate_key();
+    let secret = up.api.kubectl(&["get", "secrets", "--output=name"]).unwrap();
+    let patch = serde_json::json!({ "stringData": { "secret_access_key": minio.secret_key } }).to_string();
+    up.api.kubectl(&["patch", secret.trim(), "--type=merge", "--patch", &patch]).unwrap();
+    wait_for(DEADLINE, "the new key to be used", || fs::write(mount.directory.join("probe"), ""));
+
+    open.write_all(b", second").unwrap();
+    open.sync_all().unwrap();
+    assert_eq!(minio.get_object("home", "set/first"), b"first, second");
+    drop(open);
     mount.end(&up.api);
 }

@@ -256,6 +256,12 @@ fn failed_mount_reports_why_and_shadows_no_files() {
     let refused = api.fluvial(&["mount", "set", full.to_str().unwrap(), "--detach", "--timeout", "3s"]).unwrap_err();
     assert!(refused.contains("is not empty"), "{refused}");
     assert_eq!(fs::read_to_string(full.join("mine")).unwrap(), "x");
+    let taken = Mounted { directory: up.folder().join("taken") };
+    fs::create_dir(&taken.directory).unwrap();
+    assert!(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(&taken.directory).status().unwrap().success());
+    let shown = taken.directory.to_str().unwrap();
+    let refused = api.fluvial(&["mount", "set", shown, "--detach", "--timeout", "3s"]).unwrap_err();
+    assert!(refused.contains("is already a mount of tmpfs") && taken.is_mounted(), "{refused}");
     let refused = api.fluvial(&["mount", "none", "/nowhere/x", "--detach", "--timeout", "3s"]).unwrap_err();
     assert!(refused.contains("no dataset \"none\""), "{refused}");
     let refused = api

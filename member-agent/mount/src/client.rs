@@ -580,4 +580,14 @@ mod tests {
         assert!(held.has(70 * MIB, 72 * MIB) && held.has(71 * MIB + 5, 71 * MIB + 6));
         assert!(!held.has(69 * MIB, 71 * MIB) && !held.has(71 * MIB, 72 * MIB + 1));
     }
+
+    // Promise: mounts/source-outage
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_waits_five_minutes_for_its_agent_and_then_gets_eio() {
+        let client = Client::new(Handle::current(), Arc::default());
+        let started = tokio::time::Instant::now();
+        let ended = tokio::time::timeout(Duration::from_secs(330), client.link()).await.expect("the wait should end");
+        assert_eq!(ended.err().and_then(|error| error.raw_os_error()), Some(nix::libc::EIO));
+        assert!(started.elapsed() >= Duration::from_secs(300), "{:?}", started.elapsed());
+    }
 }

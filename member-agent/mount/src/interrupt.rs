@@ -243,6 +243,7 @@ fn shows_kill(status: &str, stat: impl FnOnce() -> String) -> bool {
 mod tests {
     use super::*;
 
+    // Promise: mounts/killed-reader
     #[test]
     fn only_a_fatal_signal_counts_as_a_kill() {
         for (case, status, exit_code, killed) in [
@@ -264,7 +265,12 @@ mod tests {
     fn handled_signals_interrupt_system_calls_but_not_page_faults() {
         for (signal, with_agent, without_agent) in [
             (Signal::SIGINT, true, true),
+            (Signal::SIGQUIT, true, true),
             (Signal::SIGTERM, false, true),
+            (Signal::SIGHUP, false, true),
+            (Signal::SIGABRT, false, true),
+            (Signal::SIGUSR1, false, true),
+            (Signal::SIGUSR2, false, true),
             (Signal::SIGALRM, false, true),
             (Signal::SIGCHLD, false, false),
             (Signal::SIGURG, false, false),

@@ -160,4 +160,14 @@ mod tests {
             assert_eq!([0, 1].map(|at| duty(&status, &status.homes[at], &status.versions[0]).is_some()), expected);
         }
     }
+
+    // Promise: mounts/pinned
+    #[test]
+    fn a_version_is_kept_while_it_is_pinned() {
+        for is_pinned in [false, true] {
+            let status = status(&json!({ "inUse": is_pinned }), &json!({}), &json!({}), false);
+            assert_eq!(status.kept_versions().count(), usize::from(is_pinned));
+            assert_eq!(duty(&status, &status.homes[0], &status.versions[0]), is_pinned.then_some(Duty::InUse));
+        }
+    }
 }

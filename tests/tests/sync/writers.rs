@@ -1,8 +1,10 @@
 //! Cutovers under mounts that write.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::fs::{self, File, Permissions};
+use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
+use std::process::Stdio;
 
 use fluvial_tests::federation::{Api, Up};
 use fluvial_tests::minio::Minio;
@@ -104,4 +106,60 @@ fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
     run(api, "cutover set --to one", 1, "in cluster b would stop working: the cluster does not reach");
     assert!(!up.folder().join("one/set").exists());
     mounted.end(api);
+}
+
+/// Changes something at or beside an existing file.
+type Change = fn(&Path) -> std::io::Result<()>;
+
+// Promise: writable-mounts/held-write
+// Promise: writable-mounts/hold
+#[test]
+fn a_hold_delays_every_kind_of_change() {
+    let changes: [(&str, Change); 7] = [
+        ("create", |file| File::create(file.with_file_name("new")).map(drop)),
+        ("append", |file| File::options().append(true).open(file).map(drop)),
+        ("chmod", |file| fs::set_permissions(file, Permissions::from_mode(0o600))),
+        ("mkdir", |file| fs::create_dir(file.with_file_name("new"))),
+        ("symlink", |file| symlink("file", file.with_file_name("new"))),
+        ("rename", |file| fs::rename(file, file.with_file_name("new"))),
+        ("unlink", |file| fs::remove_file(file)),
+    ];
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    writable_dataset(api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
+    api.path_storage("one", "a", &up.folder().join("one"));
+    let [busy, idle] = ["busy", "idle"].map(|name| Mounted::new(api, "set", up.folder().join(name)));
+    // Each change has its own directory, because the kernel locks the directory of a blocked call.
+    for (name, _) in changes {
+        fs::create_dir(idle.directory.join(name)).unwrap();
+        fs::write(idle.directory.join(name).join("file"), "").unwrap();
+    }
+    // The open file keeps the cutover waiting, while the other mount has confirmed the hold.
+    let open = File::create(busy.directory.join("open")).unwrap();
+    run(api, "cutover set --to one --deadline 10m --no-wait --name held", 0, "");
+    api.wait_until("dataset", "set", "/status/writeHold/waitingFor", |all| all[0].is_string() && all[1].is_null());
+
+    let calls = changes.map(|(name, change)| {
+        let file = idle.directory.join(name).join("file");
+        (name, std::thread::spawn(move || change(&file)))
+    });
+    let mut command = api.command();
+    command.args(["dataset", "cp"]).arg(up.folder().join("home/first")).arg("set:sent");
+    let mut upload = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = BufReader::new(upload.stderr.take().unwrap()).lines();
+    // The upload says why it waits only after some time, in which the other calls would have ended.
+    let note = notes.next().transpose().unwrap().unwrap_or_default();
+    let was_sent = up.folder().join("home/sent").exists();
+    let ended: Vec<&str> = calls.iter().filter(|(_, call)| call.is_finished()).map(|(name, _)| *name).collect();
+    run(api, "op cancel held", 0, "");
+
+    assert!(upload.wait().unwrap().success());
+    assert!(note.contains("a cutover holds the writes") && !was_sent, "{note}");
+    assert_eq!(fs::read(up.folder().join("home/sent")).unwrap(), b"first");
+    assert!(ended.is_empty(), "{ended:?} did not wait");
+    for (name, call) in calls {
+        call.join().unwrap().expect(name);
+    }
+    drop(open);
+    [busy, idle].into_iter().for_each(|mounted| mounted.end(api));
 }

@@ -48,3 +48,24 @@ pub(super) fn errno(error: &EngineError) -> i32 {
         _ => nix::libc::EIO,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use fluvial_transfer::TransferError;
+
+    use super::*;
+
+    // Promise: mounts/source-outage
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_waits_five_minutes_for_its_source_and_then_gets_eio() {
+        let outage = || {
+            let source = TransferError::Unreachable { op: "read", backend: "a store".to_owned(), why: String::new() };
+            let error = EngineError::Source { dataset: "set".to_owned(), source: Box::new(source) };
+            std::future::ready(Err::<(), _>(error))
+        };
+        let started = Instant::now();
+        let ended = tokio::time::timeout(Duration::from_secs(330), with_retries(outage)).await;
+        assert_eq!(errno(&ended.expect("the wait should end").unwrap_err()), nix::libc::EIO);
+        assert!(started.elapsed() >= Duration::from_secs(300), "{:?}", started.elapsed());
+    }
+}

@@ -66,6 +66,7 @@ pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to:
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::write::directory::Directory;
 
     // Promise: writable-mounts/symlink-escape
     #[test]
@@ -83,6 +84,25 @@ mod tests {
         ] {
             let found = stored_target(&RelativePath::parse(link).unwrap(), Path::new(target), Path::new("/mnt/set"));
             assert_eq!(found.ok().as_deref(), stored, "{link} -> {target}");
+        }
+    }
+
+    // Promise: writable-mounts/symlink-escape
+    #[test]
+    fn a_rename_is_refused_if_a_link_would_then_point_out() {
+        let source = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(source.path().join("runs/a/step")).unwrap();
+        std::os::unix::fs::symlink("../../../data", source.path().join("runs/a/step/link")).unwrap();
+        let backend = Directory::open(source.path()).unwrap();
+        let path = |text: &str| RelativePath::parse(text).unwrap();
+        for (from, to, expected) in [
+            ("runs/a/step/link", "runs/link", Some(libc::EPERM)),
+            ("runs/a", "a", Some(libc::EPERM)),
+            ("runs/a", "runs/b", None),
+            ("runs/a", "runs/old/a", None),
+        ] {
+            let refusal = check_move(&backend, &path(from), &path(to)).err();
+            assert_eq!(refusal.and_then(|error| error.raw_os_error()), expected, "{from} to {to}");
         }
     }
 }

@@ -163,6 +163,7 @@ fn make(directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    // Promise: writable-mounts/staging-limit
     #[test]
     fn reservations_respect_the_limit() {
         let folder = tempfile::tempdir().unwrap();

@@ -310,3 +310,31 @@ impl Draft for Temporary {
         blocking(move || if_present(tree.directory.unlink(&name)).map(drop)).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Promise: writable-mounts/agent-rights
+    #[test]
+    fn system_directories_and_their_parents_are_not_admitted() {
+        // Only the name of the root is compared. The directory behind it is an empty one, and nothing is written.
+        let empty = tempfile::tempdir().unwrap();
+        for (root, path, is_refused) in [
+            ("/", "etc/hosts", true),
+            ("/etc", "hosts", true),
+            ("/usr", "bin/sh", true),
+            ("/usr", "local", true),
+            ("/var/spool/cron", "root", true),
+            ("/home/ann", ".ssh/config", true),
+            ("/home/ann/.ssh", "config", true),
+            ("/", "etcetera/hosts", false),
+            ("/data", "etc/hosts", false),
+            ("/usr", "local/share/file", false),
+        ] {
+            let tree = Tree { directory: Directory::open(empty.path()).unwrap(), root: PathBuf::from(root) };
+            let refusal = tree.admit(&RelativePath::parse(path).unwrap()).err().map(|error| error.kind());
+            assert_eq!(refusal, is_refused.then_some(ErrorKind::PermissionDenied), "{path} in {root}");
+        }
+    }
+}

@@ -83,6 +83,7 @@ fn local_directory_is_writable_only_on_its_machine() {
     assert_eq!(mount_messages(&world)[0].0, DatasetMountPhase::Mounting, "one machine");
 }
 
+// Promise: writable-mounts/rescan
 #[test]
 fn writes_trigger_one_rescan() {
     let mut world = World::new("s3://bucket/x", &["a"]);

@@ -53,6 +53,7 @@ impl World {
     }
 }
 
+// Promise: mounts/pinned
 #[test]
 fn a_pin_leaves_the_cache_alone_until_the_dataset_moves_on() {
     let mut world = World::tagged();
