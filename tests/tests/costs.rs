@@ -259,6 +259,19 @@ fn imports_are_charged_and_an_unknown_cost_passes_no_limit() {
     assert_close(clouds.source.take_bytes(), TOTAL, "one import");
 }
 
+// Promise: sync/follower-budget
+#[test]
+fn a_follower_is_charged_for_each_pass_and_ends_when_the_months_budget_is_used_up() {
+    let clouds = Clouds::start();
+    let api = &clouds.up.api;
+    // Copying all ten objects costs 1.00.
+    apply(api, "Quota", "q", &json!({ "monthlyCost": 1.5 }));
+    run(api, "sync d --to one --follow --interval 1s --name follower --wait", 0, "Following");
+    (0..10).for_each(|n| clouds.minio.put_object("gcp", &format!("d/{n}"), &tree::bytes(100 + n, FILE)));
+    api.wait_until("datamigrate", "follower", "/status/phase", |phase| phase == "Failed");
+    assert_eq!(api.get("datamigrate", "follower").unwrap()["status"]["reason"], "OverBudget");
+}
+
 #[test]
 fn a_downloaded_sparse_file_takes_no_space_for_its_holes() {
     let up = Up::start(1, &["a"]);

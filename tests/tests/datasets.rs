@@ -185,6 +185,7 @@ fn placements_follow_names_labels_count_and_spread_and_caches_follow_placements(
     });
 }
 
+// Promise: datasets/failed-scan
 // Promise: datasets/scan-empty
 #[test]
 fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {

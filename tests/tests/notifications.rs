@@ -120,6 +120,7 @@ fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {
     ["sns", "bridge"].iter().for_each(|key| moto.put(&format!("data/set/{key}"), "2"));
     moto.notify("data", "events");
     ["all", "set"].into_iter().for_each(|name| until_queue(name, "receives the notifications"));
+    until_queue("set", "QueueReadable");
 
     moto.put("data/set/new", "3");
     let about = |key| json!({ "bucket": { "name": "data" }, "object": { "key": key } });

@@ -22,7 +22,8 @@ test ! -e disk
 test ! -e ~/.local/share/fluvial
 
 fluvial sync ./a --to s3://archive/a
-registered="$(count datasets) $(count storages) $(count operations)"
+stored() { echo "$(count datasets) $(count storages) $(count operations) $(fluvial get secrets -o name | xargs)"; }
+registered=$(stored)
 test "$(fluvial ls s3://archive/a | xargs)" = "1 deep/ link"
 diff <(fluvial dataset ls s3://archive/a -R) <(printf '%s\n' 1 deep/ deep/2 deep/er/ deep/er/empty link)
 test "$(fluvial ls a:deep | xargs)" = "2 er/"
@@ -42,6 +43,7 @@ says '1 only at the target' fluvial verify ./a ./b
 echo eno >b/1 && touch -r a/1 b/1 && rm b/deep/2 && ln -sfn 2 b/link
 fails '1 equal, 2 different, 1 missing' fluvial verify ./a ./b
 grep 'Missing .*deep/2' said
+test "$(fluvial verify ./a ./b >said 2>&1 || echo $?)" = 1
 fails '2 different' fluvial verify ./b s3://archive/a
 says '1 equal' fluvial verify ./a ./b --exclude '*' --include empty
 fails absent fluvial verify ./a ./absent
@@ -55,7 +57,7 @@ says 'Following' fluvial sync ./a --to s3://archive/a --follow --dry-run
 says 'deep/2' fluvial sync a@1 --to ./old --dry-run
 says '--max-delete' fluvial sync ./a --to s3://archive/a --max-delete 0 --dry-run
 says '"added": 1' fluvial sync s3://raw/photos --to ./cats --dry-run -o json
-test "$(count datasets) $(count storages) $(count operations)" = "$registered"
+test "$(stored)" = "$registered"
 fluvial sync a --to archive --dry-run | diff - unstored
 
 # One location means the recorded copies, also after their source is lost.

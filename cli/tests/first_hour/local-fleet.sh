@@ -7,7 +7,7 @@ mkdir -p work/{a,b,large} && cd work
 echo one >a/1 && echo two >a/2 && echo three >b/3
 
 # Two first commands start one fleet, which keeps neither their locks nor their credentials.
-export AWS_EC2_METADATA_DISABLED=true
+export AWS_EC2_METADATA_DISABLED=true NO_PROXY=127.0.0.1
 secrets=(AWS_CONFIG_FILE=hunter2 AZURE_STORAGE_KEY=hunter2 GOOGLE_APPLICATION_CREDENTIALS=hunter2 SSH_AUTH_SOCK=hunter2)
 env "${secrets[@]}" flock -n a.lock fluvial sync ./a --to ./copy/a 2>a.said &
 env "${secrets[@]}" flock -n b.lock fluvial sync ./b --to ./copy/b 2>b.said
@@ -16,6 +16,8 @@ test "$(cat ./?.said | grep -c '^started a local fleet')" = 1
 flock -n a.lock flock -n b.lock true
 variables=/proc/$(cat "$fleet/up.pid")/environ
 grep -q AWS_EC2_METADATA_DISABLED "$variables"
+grep -qzx NO_PROXY=127.0.0.1 "$variables"
+grep '^Umask:.*0022$' "${variables%environ}status"
 ! grep -q hunter2 "$variables" || exit 1
 (umask 077 && HTTPS_PROXY=http://127.0.0.1:7442 fluvial sync ./b --to ./copy/b 2>said)
 grep 'keeps the proxy variables' said

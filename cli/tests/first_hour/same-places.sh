@@ -84,11 +84,19 @@ fluvial protect ./more --to ./safer/more 2>&1 | grep 'no longer names the copy a
 
 # An interrupted command leaves no sync behind.
 mkdir large && head -c 20000000 /dev/urandom >large/file
-fluvial sync ./large --to ./disk/large --bwlimit 10K --name slow 2>said &
-until fluvial get datamigrate slow | grep Executing; do sleep 0.1; done
-kill -INT $!
-if wait $!; then exit 1; fi
-grep 'the sync has stopped' said
-fluvial get datamigrate slow | grep Cancelled
+for signal in int term; do
+  fluvial sync ./large --to ./disk/large --bwlimit 10K --name "slow-$signal" 2>said &
+  until fluvial get datamigrate "slow-$signal" | grep Executing; do sleep 0.1; done
+  kill -s "${signal^^}" $!
+  if wait $!; then exit 1; fi
+  grep 'the sync has stopped' said
+  fluvial get datamigrate "slow-$signal" | grep Cancelled
+done
+
+# A timeout ends only the command.
+if fluvial sync ./large --to ./disk/large --bwlimit 10K --name patient --timeout 2s; then exit 1; fi
+until fluvial get datamigrate patient | grep Executing; do sleep 0.1; done
+test "$(fluvial get datamigrate patient -o json | grep -c '"cancel": *true')" = 0
+fluvial op cancel patient
 fluvial sync ./large --to ./disk/large
 cmp large/file disk/large/file

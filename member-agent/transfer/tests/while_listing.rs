@@ -41,6 +41,7 @@ async fn the_result_is_that_of_a_pass_that_lists_first() {
     assert_same(&bench.path("source"), &bench.path("early"));
 }
 
+// Promise: sync/copy-while-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_written_before_the_whole_listing_and_commits_after_it() {
     let (minio, bench) = (Minio::start(), Bench::new());
@@ -58,6 +59,7 @@ async fn files_are_written_before_the_whole_listing_and_commits_after_it() {
     assert!(written("part-0") < whole_listing && whole_listing < written("00.json"), "{requests:#?}");
 }
 
+// Promise: sync/resumed-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_copy_ends_with_what_the_source_has_by_then() {
     let (minio, bench) = (Minio::start(), Bench::new());

@@ -42,13 +42,17 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
         }
     }
     let uri = target.end.uri.clone();
-    let spec = DataMigrateSpec {
+    let mut spec = DataMigrateSpec {
         mode: MigrateMode::Sync,
         no_delete: has("no-delete"),
         take_over: has("take-over"),
         follow: has("follow").then_some(Follow { interval_seconds: None }),
         ..DataMigrateSpec::default()
     };
+    if has("schedule") {
+        spec.common.policy = "Cron".into();
+        spec.common.schedule = "0 2 * * *".into();
+    }
     let inputs = Inputs {
         request: &request,
         sources: &[Argument::Location(source)],
@@ -94,7 +98,7 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     }
     known.datasets.insert(dataset.metadata.name.clone(), dataset);
     known.storages.insert(storage.metadata.name.clone(), storage);
-    known.operations.extend(has("follow").then_some(sync));
+    known.operations.extend((has("follow") || has("schedule")).then_some(sync));
     known.copies.clear();
     for home in known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes) {
         *known.copies.entry(home.storage.clone()).or_default() += 1;
@@ -169,6 +173,8 @@ fn a_refusal_says_what_to_do() {
         ("/d/a s3://bin/a; /d/b s3://bin/a", "add --take-over"),
         ("/d/a s3://bin/a tagged; /d/a s3://bin/b; /d/a s3://bin/a exclude=x", "keeps tagged versions"),
         ("/d/a s3://bin/a follow; s3://bin/a /d/a", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a schedule; s3://bin/a /d/a", "`fluvial op cancel follower`"),
+        ("/d/a s3://bin/a schedule; /d/a s3://bin/a exclude=x", "`fluvial op cancel follower`"),
         ("/d/a s3://bin/a follow; /d/a s3://bin/a exclude=x", "`fluvial op cancel follower`"),
         ("/d/a s3://bin/a follow; /d/a s3://bin/a storage_class=COLD", "`fluvial op cancel follower`"),
         ("/d/a s3://bin/a key=1 follow; /d/a s3://bin/a key=2 session_token=t", "`fluvial op cancel follower`"),

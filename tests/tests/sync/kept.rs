@@ -114,7 +114,12 @@ fn a_replaced_home_hands_over_what_differs_or_stays() {
 
     api.path_storage("far", "b", &up.folder().join("far"));
     run(api, "migrate d --to far --mode move --wait", 0, "stays until");
-    api.wait_until("dataset", "d", "/status/conditions", |all| all.to_string().contains("no agent reaches both"));
+    api.wait_until("dataset", "d", "/status/conditions", |all| {
+        all.as_array().into_iter().flatten().any(|condition| {
+            condition["type"] == "KeptFilesMaintained"
+                && condition["message"].to_string().contains("no agent reaches both")
+        })
+    });
     run(api, "migrate d@v1 --to far --wait", 0, "version 1 (v1)");
     until_states(api, &["far copy Ready"; 2]);
     assert_eq!(used(), [0, 0]);

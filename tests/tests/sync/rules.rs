@@ -64,6 +64,7 @@ fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {
     };
     run(api, "sync d --to small --name full", 0, "");
     until_message("--delete-before");
+    assert!(small.0.join("d/monday").exists(), "without the option, removals come last");
     let mut edited = api.get("datamigrate", "full").unwrap();
     edited = serde_json::json!({
         "apiVersion": edited["apiVersion"], "kind": "DataMigrate", "metadata": { "name": "full" }, "spec": edited["spec"]

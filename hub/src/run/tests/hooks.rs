@@ -48,6 +48,8 @@ async fn changes(hub: &TestHub, name: &str) -> u64 {
     found.unwrap().object.status.unwrap().scan.source_changes
 }
 
+// Promise: datasets/hook-scope
+// Promise: datasets/notifications
 #[tokio::test(flavor = "multi_thread")]
 async fn notification_is_counted_for_affected_datasets() {
     let hub = hub_with_hook(TOKEN).await;

@@ -252,12 +252,14 @@ fn a_pass_does_not_undo_a_later_scan() {
 fn after_a_cutover_the_spec_cannot_redirect_the_credentials_of_the_storage() {
     let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
     run.world.dataset.spec.shared_options.insert("endpoint".into(), "https://elsewhere".into());
+    run.world.dataset.spec.mounts[0].options.insert("skip_unsupported".into(), "true".into());
     for expected in [OperationPhase::Pending, OperationPhase::Complete] {
         run.wait(3);
         assert_eq!(run.step(Some(passed("full", Changes::default()))).0, expected);
     }
     let [source] = &crate::routing::route::mount_endpoints(&run.world.dataset)[..] else { panic!("not one source") };
     assert_eq!((source.uri.to_string().as_str(), source.server()), ("s3://bucket/x/d", ""));
+    assert!(!source.options.contains_key("skip_unsupported"));
     run.world.dataset.spec.mounts[0].mount_point = "file:///other".into();
     assert_eq!(run.world.dataset.cutover(), None);
 }
@@ -416,6 +418,7 @@ fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() 
     }
 }
 
+// Promise: datasets/unmounted-source
 #[test]
 fn a_first_sync_of_an_unmounted_volume_does_not_empty_the_dataset() {
     let (mut run, mut empty) = (Run::new(MigrateMode::Sync), passed("empty", Changes::default()));
@@ -541,6 +544,34 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
             run.wait(pause);
             assert!(run.pass_with(&mut files, added, removed).starts_with("Following"), "{passes:?}");
         }
+    }
+}
+
+// Promise: sync/max-delete
+// Promise: sync/slow-removal
+#[test]
+fn a_followers_removals_add_up_for_six_hours() {
+    for (pause, expected) in [(6 * 3600 - 60, "TooManyDeletions"), (6 * 3600 + 60, "Following")] {
+        let mut run = Run::new(MigrateMode::Sync);
+        run.world.operation.spec.follow = Some(Follow { interval_seconds: Some(1) });
+        let mut files = 64;
+        run.wait(1);
+        assert!(run.pass_with(&mut files, 0, 20).starts_with("Following"));
+        run.wait(pause);
+        let message = run.pass_with(&mut files, 0, 20);
+        assert!(message.starts_with(expected), "after {pause} s: {message}");
+    }
+}
+
+// Promise: sync/not-checked
+#[test]
+fn a_copy_that_is_incomplete_or_cannot_be_read_does_not_pass_a_verification() {
+    let mut incomplete = Run::after(MigrateMode::Sync, MigrateMode::Verify);
+    incomplete.known().homes[0].state = HomeState::Incomplete;
+    let mut unreadable = Run::after(MigrateMode::Sync, MigrateMode::Verify);
+    unreadable.step(None);
+    for (phase, message) in [incomplete.step(None), unreadable.step(Some(failed("AccessDenied", false)))] {
+        assert!(phase == OperationPhase::Failed && message.starts_with("NotChecked"), "{message}");
     }
 }
 
