@@ -23,6 +23,8 @@ use self::common::{Bed, apply_server_side, define, kubeconfig_of, multicluster, 
 // Promise: kubernetes/placements
 // Promise: kubernetes/published-profiles
 // Promise: kubernetes/ready
+// Promise: kubernetes/rejected
+// Promise: kubernetes/retry
 // Promise: kubernetes/shared-loads
 #[test]
 fn jobs_follow_their_data_and_clusters_are_exchanged_as_profiles() {

@@ -46,6 +46,7 @@ fn until_reason(cluster: &Cluster, kind: &str, name: &str, reason: &str) -> Valu
 
 // Promise: kubernetes/claim
 // Promise: kubernetes/references
+// Promise: kubernetes/source-of-truth
 // Promise: kubernetes/volume-id
 #[test]
 fn pods_keep_reading_when_serving_processes_are_killed() {

@@ -206,6 +206,7 @@ fn a_placement_stays_expired_until_its_spec_changes() {
 }
 
 // Promise: clusters/idle
+// Promise: clusters/reads
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unused_placement_expires_when_idle() {
     let mut federation = Federation::start(1, &[]);

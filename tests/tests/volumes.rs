@@ -96,6 +96,7 @@ pub(crate) async fn driver(socket: PathBuf) -> NodeClient<Channel> {
 }
 
 // Promise: kubernetes/readers-keep-data
+// Promise: kubernetes/volume-id
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_outlives_its_mount_process_and_its_placement() {
     let contents = tree::bytes(1, 5 << 20);
@@ -284,4 +285,42 @@ async fn load_first_delays_the_volume_until_the_dataset_is_cached() {
     let staging_target_path = staged.display().to_string();
     let gone = NodeUnstageVolumeRequest { volume_id: "default/set".to_owned(), staging_target_path };
     node.node_unstage_volume(gone).await.unwrap();
+}
+
+// Promise: kubernetes/offline-start
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_stages_a_volume_while_the_hub_and_the_clusters_agent_are_down() {
+    let mut federation = Federation::start(1, &[]);
+    let api = federation.api.clone();
+    let socket = federation.folder().join("csi.sock");
+    federation.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
+    federation.node_arguments = vec![format!("--csi-endpoint=unix://{}", socket.display())];
+    federation.add_member("a");
+    api.wait_until("cluster", "a", "/status/address", Value::is_string);
+    federation.add_node("a", "n1");
+    api.wait_until("cluster", "a", "/status/nodes/1", Value::is_object);
+    let source = federation.folder().join("source");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("file"), "text").unwrap();
+    api.path_dataset("set", &source);
+    api.run("placement create near --dataset set --cluster a --wait --timeout 60s");
+    wait_for(DEADLINE, "the node to cache the dataset", || {
+        let rows = api.query("select node from cache_nodes where node = 'n1' and cached_bytes > 0")?;
+        if rows[0].is_object() { Ok(()) } else { Err(rows.to_string()) }
+    });
+    federation.kill_hub(1);
+    federation.kill_member("a");
+
+    let staged = federation.folder().join("staged");
+    let mut node = driver(socket).await;
+    let access_type = Some(AccessType::Mount(MountVolume::default()));
+    let volume = NodeStageVolumeRequest {
+        volume_id: "default/set".to_owned(),
+        staging_target_path: staged.display().to_string(),
+        volume_capability: Some(VolumeCapability { access_type, access_mode: None }),
+    };
+    node.node_stage_volume(volume.clone()).await.unwrap();
+    assert_eq!(fs::read_to_string(staged.join("file")).unwrap(), "text");
+    let NodeStageVolumeRequest { volume_id, staging_target_path, .. } = volume;
+    node.node_unstage_volume(NodeUnstageVolumeRequest { volume_id, staging_target_path }).await.unwrap();
 }

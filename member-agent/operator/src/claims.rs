@@ -213,4 +213,22 @@ mod tests {
         assert_eq!(paths, ["/claims/images", "/claims/models", "/given", "/work", "/tmp"]);
         let _: Deployment = serde_json::from_value(made).unwrap();
     }
+
+    // Promise: kubernetes/exporter-as-root
+    #[test]
+    fn an_exporter_of_root_may_read_all_files_but_change_none() {
+        let mounts = vec![Mount { mount_point: "pvc://disk".to_owned(), ..Mount::default() }];
+        let owner = Some(RunAs { uid: Some(0), ..RunAs::default() });
+        let dataset = Dataset::new("team", "set", DatasetSpec { mounts, owner, ..DatasetSpec::default() });
+        let folders = named(&dataset.spec.mounts);
+        let made = exporter(&dataset, &folders, Some(65532)).deployment(&Sidecar::default());
+        let pod = &made["spec"]["template"]["spec"];
+        assert_eq!(pod["securityContext"]["runAsUser"], 0);
+        assert_eq!(pod["securityContext"]["runAsNonRoot"], false);
+        let container = &pod["containers"][0];
+        // The level `baseline` admits this capability, but not DAC_READ_SEARCH.
+        assert_eq!(container["securityContext"]["capabilities"], json!({ "drop": ["ALL"], "add": ["DAC_OVERRIDE"] }));
+        assert_eq!(container["volumeMounts"][0]["readOnly"], true);
+        assert_eq!(pod["volumes"][0]["persistentVolumeClaim"], json!({ "claimName": "disk", "readOnly": true }));
+    }
 }

@@ -66,6 +66,7 @@ pub fn objects(namespace: &str, agent_namespace: &str, secrets: &BTreeSet<String
 mod tests {
     use super::*;
 
+    // Promise: kubernetes/grants
     #[test]
     fn a_grant_names_the_secrets_in_use_and_never_all() {
         let option =

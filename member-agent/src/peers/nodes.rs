@@ -553,6 +553,7 @@ mod tests {
 
     use super::*;
 
+    // Promise: clusters/completion
     #[test]
     fn load_is_done_when_all_workers_are_done() {
         let node = |name: &str, is_cluster_agent| Node {

@@ -198,3 +198,6 @@ async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, 
         .map_err(unwritten)?;
     Ok(file)
 }
+
+#[cfg(test)]
+mod tests;

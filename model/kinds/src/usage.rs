@@ -195,6 +195,7 @@ mod tests {
         assert!(usage.readers.is_empty());
     }
 
+    // Promise: clusters/usage-after-rename
     #[test]
     fn a_batch_that_is_repeated_after_a_rename_counts_once_for_each_name() {
         let renamed = ObjectMeta { uid: "new".into(), ..ObjectMeta::default() };

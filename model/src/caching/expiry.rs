@@ -188,6 +188,7 @@ mod tests {
         }
     }
 
+    // Promise: clusters/expiry
     // Promise: clusters/idle
     #[test]
     fn reads_postpone_expiry_and_only_a_new_spec_undoes_it() {

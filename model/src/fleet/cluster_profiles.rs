@@ -341,4 +341,14 @@ mod tests {
         let plan = import(Import { manager: "us", namespaces: &[], selector: None }, &[], &profiles);
         assert!(plan.writes.keys().eq(["a"]) && plan.problems.len() == 2, "{plan:?}");
     }
+
+    // Promise: kubernetes/published-profiles
+    #[test]
+    fn profiles_of_another_manager_are_neither_changed_nor_deleted() {
+        let clusters = [Cluster::new("", "taken", ClusterSpec::default())];
+        let profiles = [profile("n", "taken", "them"), profile("n", "theirs", "them"), profile("n", "stale", "us")];
+        let plan = publish("us", &clusters, &profiles, Timestamp::UNIX_EPOCH);
+        assert_eq!(plan.writes, [("stale".to_owned(), Write::Delete(String::new()))].into());
+        assert_eq!(plan.problems.len(), 1, "{plan:?}");
+    }
 }

@@ -259,6 +259,7 @@ fn migration(to: &str) -> OperationRegistration {
 }
 
 // Promise: kubernetes/operations
+// Promise: kubernetes/operations-wait
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;

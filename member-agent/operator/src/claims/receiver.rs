@@ -159,3 +159,49 @@ pub async fn sweep(client: &Client, running: impl FnOnce() -> Vec<String>) -> Re
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use fluvial_model::protocol::desired::Task;
+
+    use super::*;
+
+    const PLAIN: Security = Security { is_restricted: false, default_user: None, may_keep_owners: false };
+
+    /// A sync of the dataset `set` into the claim `disk`.
+    fn work(keeps_owners: bool) -> MigrateWork {
+        let pass = json!({
+            "number": 1, "task": Task::Create, "dry_run": false, "assigned": "2027-01-01T00:00:00Z",
+            "keeps_owners": keeps_owners,
+        });
+        let work = json!({
+            "dataset": { "namespace": "team", "name": "set", "uid": "u" }, "operation": "o",
+            "sources": [], "target": { "uri": "pvc://disk" }, "streams": 0, "pass": pass,
+        });
+        serde_json::from_value(work).unwrap()
+    }
+
+    fn claim(receives: Option<&str>) -> PersistentVolumeClaim {
+        let annotations = receives.map_or_else(|| json!({}), |dataset| json!({ "fluvial.io/receives": dataset }));
+        serde_json::from_value(json!({ "metadata": { "name": "disk", "annotations": annotations } })).unwrap()
+    }
+
+    // Promise: kubernetes/claim-consent
+    #[test]
+    fn a_claim_is_written_only_if_its_annotation_or_its_own_cluster_names_the_dataset() {
+        for (receives, is_asked_here, is_written) in
+            [(None, false, false), (Some("other"), false, false), (Some("set"), false, true), (None, true, true)]
+        {
+            let why = refusal(&work(false), &claim(receives), PLAIN, is_asked_here);
+            assert_eq!(why.is_none(), is_written, "{receives:?} {is_asked_here}: {why:?}");
+        }
+    }
+
+    // Promise: kubernetes/claim-consent
+    #[test]
+    fn owners_are_kept_only_in_a_namespace_that_allows_it() {
+        let why = |security| refusal(&work(true), &claim(Some("set")), security, true);
+        assert!(why(PLAIN).unwrap().contains("fluvial.io/keep-owners=true"));
+        assert_eq!(why(Security { may_keep_owners: true, ..PLAIN }), None);
+    }
+}

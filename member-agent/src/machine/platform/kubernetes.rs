@@ -689,3 +689,6 @@ impl Agent for Kubernetes {
         futures::stream::select_all([updates.boxed(), nodes.boxed(), mounts.boxed()].into_iter().chain(engines)).boxed()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -134,6 +134,7 @@ mod tests {
         Entry { consumer: Consumer::default(), counts: Some(Counts { opens, bytes_read: 0 }), at }
     }
 
+    // Promise: clusters/once
     #[test]
     fn a_batch_survives_a_restart_unchanged_and_repetitions_are_ignored() {
         let folder = tempfile::tempdir().unwrap();

@@ -47,6 +47,8 @@ fn unreachable_cluster_is_kept_but_never_newly_chosen() {
     let all = [cluster("a", "x", ClusterState::Unreachable), cluster("b", "x", ClusterState::Ready)];
     assert_eq!(place(&ClusterChoice::default(), &all, &names(&["a"]), None).clusters, ["a", "b"]);
     assert_eq!(place(&ClusterChoice::default(), &all, &[], None).clusters, ["b"]);
+    let one = ClusterChoice { count: Some(1), ..Default::default() };
+    assert_eq!(place(&one, &all, &names(&["a"]), None).clusters, ["a"], "without failover nothing replaces it");
 }
 
 #[test]
@@ -110,11 +112,11 @@ fn failover_adds_a_cluster_after_the_grace_period_and_keeps_data() {
 #[test]
 fn truncated_reasons_prefer_rejected_clusters() {
     let mut all: Vec<Cluster> = (0..500).map(|n| cluster(&format!("c{n:03}"), "x", ClusterState::Ready)).collect();
-    all[7].spec.drain = true;
+    all[400].spec.drain = true;
     let decision = place(&ClusterChoice::default(), &all, &[], None);
     assert_eq!(decision.top_reasons(500), decision.reasons);
     let reported = decision.top_reasons(10);
-    assert_eq!(reported["c007"], "not chosen: it is being drained or removed");
+    assert_eq!(reported["c400"], "not chosen: it is being drained or removed");
     assert_eq!(reported["*"], "490 more clusters are chosen, 0 more are not");
     assert_eq!(reported.len(), 11);
 }

@@ -167,6 +167,7 @@ mod tests {
         assert_eq!(namespace(&user("system:node:one", None)), None);
     }
 
+    // Promise: kubernetes/sidecar
     #[test]
     fn claim_grants_access_only_to_its_bound_volume() {
         let volume = |driver: &str, uid: &str| -> PersistentVolume {

@@ -66,3 +66,37 @@ fn only_the_same_dataset_of_the_same_cluster_resumes() {
     dataset.metadata.labels.insert(CLUSTER_LABEL.to_owned(), "a".to_owned());
     assert!(!registration("d", "second").resumes("b", &dataset), "it is still registered");
 }
+
+// Promise: kubernetes/same-dataset
+#[test]
+fn a_dataset_with_copies_does_not_pass_to_other_mount_points() {
+    let mut dataset = detached(serde_json::json!({ "mountPoint": "pvc://data" })).dataset;
+    let same = DatasetRegistration {
+        name: "d".to_owned(),
+        cluster_uid: "first".to_owned(),
+        spec: dataset.spec.clone(),
+        ..DatasetRegistration::default()
+    };
+    let mut other = same.clone();
+    other.spec.mounts[0].mount_point = "pvc://other".into();
+    assert!(other.resumes("a", &dataset), "no copy could be overwritten");
+    let copy = serde_json::json!({
+        "storage": "near", "cluster": "b", "uri": "s3://copies/d", "root": "1".repeat(64), "bytes": 1, "files": 1,
+        "state": "Ready", "verifiedTime": "2027-01-01T00:00:00Z",
+    });
+    dataset.status.as_mut().unwrap().homes.push(serde_json::from_value(copy).unwrap());
+    assert!(same.resumes("a", &dataset));
+    assert!(!other.resumes("a", &dataset));
+}
+
+// Promise: kubernetes/secrets
+#[test]
+fn a_registered_dataset_names_only_secrets_of_its_own_cluster() {
+    let secret = serde_json::json!({ "secretKeyRef": { "name": "keys", "key": "id" } });
+    let options = serde_json::json!([{ "name": "access_key_id", "valueFrom": secret }]);
+    let mount = serde_json::json!({ "mountPoint": "s3://bucket", "encryptOptions": options });
+    let spec = serde_json::from_value(serde_json::json!({ "mounts": [mount], "sharedEncryptOptions": options }));
+    let on_hub = DatasetRegistration { spec: spec.unwrap(), ..DatasetRegistration::default() }.spec("a");
+    assert_eq!(on_hub.mounts[0].encrypt_options[0].value_from.secret_key_ref.cluster, "a");
+    assert_eq!(on_hub.shared_encrypt_options[0].value_from.secret_key_ref.cluster, "a");
+}

@@ -1,6 +1,7 @@
 //! Operations of several passes, with agents that know them.
 
 mod buckets;
+mod claim_targets;
 mod cutovers;
 mod following;
 

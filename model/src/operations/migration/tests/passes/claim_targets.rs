@@ -1,0 +1,45 @@
+//! Syncs into a PersistentVolumeClaim.
+
+use super::*;
+use crate::protocol::desired::Task;
+use crate::registration::CLUSTER_LABEL;
+
+/// An operation that copies a Dataset of cluster `a` from `source` to the claim `target`.
+fn to_claim(mode: MigrateMode, source: &str, target: &str, cluster: &str) -> Run {
+    let mut run = Run::new(mode);
+    run.world.dataset.metadata.labels.insert(CLUSTER_LABEL.to_owned(), "a".to_owned());
+    run.world.dataset.spec.mounts[0].mount_point = source.into();
+    let claim = ExternalStorage { uri: target.into(), cluster: cluster.into(), ..ExternalStorage::default() };
+    run.world.operation.spec.to = DataEnd { external_storage: Some(claim), ..DataEnd::default() };
+    run
+}
+
+// Promise: kubernetes/claim-targets
+#[test]
+fn a_claim_that_overlaps_the_source_is_refused() {
+    for (target, cluster, overlaps) in [
+        ("pvc://disk/data", "a", true),
+        ("pvc://disk/data/inner", "", true),
+        ("pvc://disk", "a", true),
+        ("pvc://disk/beside", "a", false),
+        ("pvc://disk/data", "b", false),
+    ] {
+        let (_, message) = to_claim(MigrateMode::Sync, "pvc://disk/data", target, cluster).step(None);
+        assert_eq!(message.contains("overlaps the dataset's source"), overlaps, "{target} in {cluster:?}: {message}");
+    }
+}
+
+// Promise: kubernetes/claim-targets
+#[test]
+fn a_claim_loses_files_only_on_request() {
+    for (mode, delete_foreign, max_delete) in
+        [(MigrateMode::Copy, false, Some(0)), (MigrateMode::Sync, false, None), (MigrateMode::Sync, true, None)]
+    {
+        let mut run = to_claim(mode, "s3://source/d", "pvc://disk", "a");
+        run.world.operation.spec.delete_foreign = delete_foreign;
+        let (_, message) = run.step(None);
+        assert!(run.assigned.is_some(), "{mode:?}: {message}");
+        let Task::Mirror { rules, .. } = run.work().task() else { panic!("{mode:?} updates no mirror") };
+        assert_eq!((rules.delete_foreign, rules.max_delete), (delete_foreign, max_delete), "{mode:?}");
+    }
+}
