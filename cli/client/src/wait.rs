@@ -65,8 +65,10 @@ pub async fn until<T>(
         let reason = match check(&mut wait).await {
             Ok(Check::Done(value)) => return Ok(Ok(value)),
             Ok(Check::Waiting(reason)) => reason,
-            Err(error) if error.downcast_ref().is_some_and(Failure::is_transient) => error.to_string(),
-            Err(error) => return Err(error),
+            Err(error) => match error.downcast_ref::<Failure>() {
+                Some(failure) if failure.is_transient() => failure.to_string(),
+                _ => return Err(error),
+            },
         };
         if Instant::now() >= deadline {
             return Ok(Err(TimedOut(reason)));
@@ -169,6 +171,12 @@ mod tests {
     async fn an_outage_of_the_hub_does_not_end_a_wait() {
         let mut checks = vec![Ok(Check::Done(7)), Ok(Check::QUIET), Err(anyhow!(Failure::Silent).context("reading"))];
         assert_eq!(until(LIMIT, async |_| checks.pop().unwrap()).await.unwrap(), Ok(7));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_reason_during_an_outage_is_the_outage() {
+        let ended = until::<()>(LIMIT, async |_| Err(anyhow!(Failure::Silent).context("reading"))).await.unwrap();
+        assert_eq!(ended, Err(TimedOut(Failure::Silent.to_string())));
     }
 
     #[tokio::test(start_paused = true)]

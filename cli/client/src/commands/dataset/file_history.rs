@@ -125,7 +125,8 @@ impl FileHistory<'_> {
                 // An erasure that was accepted but not answered would find no version when repeated, so it is not repeated.
                 Err(failure) => bail!("{failure}"),
             });
-        let answer = accepted.await?.map_err(|why| anyhow!("{file:?} was not erased{why}"))?;
+        let answer =
+            accepted.await?.map_err(|why| anyhow!("the hub has not confirmed the erasure of {file:?}{why}"))?;
         let erasure: Erasure = serde_json::from_value(answer.clone()).context("reading the hub's response")?;
         if !arguments.dry_run {
             self.wait_for_copies(deadline).await?;
