@@ -169,3 +169,21 @@ def test_python_has_every_command_and_flag(commands):
 
 def test_a_missing_parameter_is_noticed(commands):
     assert "follow" in unmatched(commands["sync"], COUNTERPARTS["migrate"])
+
+
+def test_every_option_of_a_rule_reaches_the_hub(dataset):
+    cases = {
+        "spread_by": ("cloud", {"spreadBy": "cloud"}),
+        "storages": ("later", {"storages": {"names": ["later"]}}),
+        "replace_after": ("5m", {"replaceAfter": "5m"}),
+        "verify_every": ("3d", {"verifyEvery": "3d"}),
+        "interval": ("1m", {"interval": "1m"}),
+        "keep": (0, {"keep": "0"}),
+        "server_side": (True, {"serverSide": True}),
+        "through": ("a", {"through": "a"}),
+    }
+    assert cases.keys() == fluvial.RuleOptions.__optional_keys__
+    for option, (value, fields) in cases.items():
+        rule = dataset.protect(1, **{option: value})
+        assert rule.spec == {"datasets": {"names": [dataset.name]}, "copies": 1, **fields}
+        rule.delete()

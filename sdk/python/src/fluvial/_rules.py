@@ -49,18 +49,16 @@ def rule_spec(datasets: Any, copies: int, options: RuleOptions) -> Json:
     chosen = None if storages is None else choice(storages)
     if chosen == {"names": []}:
         raise ValueError("storages is empty: name at least one, or leave it out to choose from all")
-    return compact(
-        datasets=choice(datasets),
-        copies=copies,
-        storages=chosen,
-        spreadBy=options.get("spread_by"),
-        replaceAfter=options.get("replace_after"),
-        verifyEvery=options.get("verify_every"),
-        interval=options.get("interval"),
-        keep=None if (keep := options.get("keep")) is None else str(keep),
-        serverSide=options.get("server_side"),
-        through=options.get("through"),
-    )
+    keep = options.get("keep")
+    fields = {field_name(option): value for option, value in options.items()}
+    fields.update(storages=chosen, keep=None if keep is None else str(keep))
+    return compact(datasets=choice(datasets), copies=copies, **fields)
+
+
+def field_name(option: str) -> str:
+    """The field of a rule's spec that an option sets: `spread_by` sets `spreadBy`."""
+    first, *others = option.split("_")
+    return first + "".join(word.title() for word in others)
 
 
 @dataclass(frozen=True)
