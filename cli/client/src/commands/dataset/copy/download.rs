@@ -135,6 +135,10 @@ impl<'a> Download<'a> {
         // With --force or --skip-existing, a whole dataset updates its earlier copy in the target, instead of going
         // inside that copy.
         let is_repeat = path.is_empty() && self.existing != Existing::Refuse && self.has_copy_in(&target);
+        // A destination that ends with a slash cannot be a file's own name, so it is the directory to put the file in.
+        if entry["type"] != "directory" && target.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            fs::create_dir_all(&target).with_context(|| format!("creating the directory {}", target.display()))?;
+        }
         if target.is_dir() && !is_repeat {
             target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
         }
