@@ -42,6 +42,7 @@ prints '^broken +process +numbers +Failed.*exit code 7' fluvial op list
 sed -n 2p output | grep '^broken'
 prints 'Kind: +DataProcess' fluvial op describe broken
 fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
+refuses 'already exists.*placement edit nowhere' fluvial placement create nowhere --dataset numbers --cluster a
 until fluvial status | grep 'nowhere.*labels do not match'; do sleep 0.1; done
 prints 'broken.*exit code 7' fluvial status
 prints '^archive +b .* 1 +575\.09KiB +Ready' fluvial storage list

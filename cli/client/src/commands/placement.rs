@@ -18,7 +18,7 @@ use kube::Client;
 
 use super::dataset::name_and_version;
 use crate::args::{Namespace, duration};
-use crate::client::{self, JSON};
+use crate::client::{self, Failure, JSON};
 use crate::kinds::in_path;
 use crate::scans::scan_problem;
 use crate::wait::{self, Check, interruptible};
@@ -141,7 +141,14 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         checked => checked.context("the placement was not created")?,
     }
     check_version(&client, &namespace, &spec).await.context("the placement was not created")?;
-    let made = create(&client, &namespace, &arguments.name, spec).await?;
+    let named = format!("{} -n {namespace}", arguments.name);
+    let made = create(&client, &namespace, &arguments.name, spec).await.map_err(|error| match error.downcast_ref() {
+        Some(Failure::Refused(status)) if status.reason == "AlreadyExists" => anyhow!(
+            "{error:#}: see its caches with `fluvial describe placement {named}`, or change it with `fluvial placement \
+             edit {named}`"
+        ),
+        _ => error,
+    })?;
     let created = format!("placement.fluvial.io/{} created", made.metadata.name);
     if !arguments.wait {
         return arguments.print.print(&created, &made);
@@ -150,8 +157,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         output::print(&created)?;
     }
     let filling = Box::pin(filled(&client, &namespace, &arguments.name, arguments.timeout));
-    let Filled { status, locations } =
-        interruptible(&format!("placement {} -n {namespace}", arguments.name), filling).await?;
+    let Filled { status, locations } = interruptible(&format!("placement {named}"), filling).await?;
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..made });
     }
