@@ -99,11 +99,19 @@ impl WaitReason {
             self.changed_at = Instant::now();
         }
         if !reason.is_empty() && self.printed != reason && self.printed_at.elapsed() >= LINE_INTERVAL {
-            let lead = if reason.starts_with("waiting ") { "" } else { "waiting: " };
-            eprintln!("{lead}{}", output::plain(reason));
+            eprintln!("{}", waiting_line(reason));
             reason.clone_into(&mut self.printed);
             self.printed_at = Instant::now();
         }
+    }
+}
+
+/// The line that gives a reason for waiting. Many reasons from the hub already begin with that verb.
+fn waiting_line(reason: &str) -> String {
+    let reason = output::plain(reason);
+    match reason.split_once(' ') {
+        Some(("waits" | "waiting", rest)) => format!("waiting {rest}"),
+        _ => format!("waiting: {reason}"),
     }
 }
 
@@ -166,6 +174,17 @@ mod tests {
     use super::*;
 
     const LIMIT: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn a_line_says_waiting_once() {
+        for (reason, line) in [
+            ("waits for gpus", "waiting for gpus"),
+            ("waiting for a scan", "waiting for a scan"),
+            ("1 of 3 hubs are ready", "waiting: 1 of 3 hubs are ready"),
+        ] {
+            assert_eq!(waiting_line(reason), line);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_of_the_hub_does_not_end_a_wait() {
