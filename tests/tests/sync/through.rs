@@ -119,4 +119,5 @@ fn a_rule_relays_only_to_the_storages_of_other_clusters() {
     for bucket in ["new", "beside"] {
         assert_eq!(new.get_object(bucket, "text/7.csv"), old.get_object("old", "text/7.csv"));
     }
+    run(api, "protect text --through nearr", 0, "there is no cluster \"nearr\"; there are: far, near");
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use fluvial_kinds::display::amount;
 use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetChoice, Storage, StorageChoice};
+use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, Storage, StorageChoice};
 use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
 use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
@@ -143,6 +143,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let client = &client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
     places::refuse_bare_folders(client, namespace, &arguments.datasets, &arguments.to).await?;
+    // A rule may name a cluster that joins later. While its copies are current, nothing else would reveal a misspelling.
+    if let Some(cluster) = arguments.through.as_deref().filter(|cluster| !cluster.is_empty())
+        && let Err(error) = objects::check_exists::<Cluster>(client, "", cluster).await
+    {
+        eprintln!("warning: the rule can copy nothing through {cluster:?}: {error:#}");
+    }
     let Applied { rule, outcome, plan } = if arguments.has_locations() {
         Box::pin(apply_locations(client, namespace, &arguments)).await?
     } else {
