@@ -95,8 +95,9 @@ fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
     Ok(Arguments { kubeconfig: matches.get_one("kubeconfig").cloned(), command: Command::Client(command) })
 }
 
-/// The demo's log filter. Errors from stopping hubs and from the removed agent are expected.
-const QUIET_DEMO: &str = "error,openraft=off,fluvial_member_agent::uplink=off";
+/// The demo's log filter. Errors from stopping hubs and from the removed agent are expected, and the client library
+/// also logs requests that succeed when they are retried.
+const QUIET_DEMO: &str = "error,kube_client=off,openraft=off,fluvial_member_agent::uplink=off";
 
 /// What hubs and agents log besides warnings: starts, elections, joins, connections and shutdowns.
 const MILESTONES: &str = "fluvial::commands::hub=info,fluvial_hub::run=info,fluvial_hub_fleet::enrol=info,\
