@@ -43,7 +43,7 @@ sed -n 2p output | grep '^broken'
 prints 'Kind: +DataProcess' fluvial op describe broken
 fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
 refuses 'already exists.*placement edit nowhere' fluvial placement create nowhere --dataset numbers --cluster a
-until fluvial status | grep 'nowhere.*labels do not match'; do sleep 0.1; done
+until fluvial status | grep 'nowhere.* a: not chosen: its labels do not match'; do sleep 0.1; done
 prints 'broken.*exit code 7' fluvial status
 prints '^archive +b .* 1 +575\.09KiB +Ready' fluvial storage list
 until prints '^numbers +575\.09KiB +1 +1 +2/2 +Ready' fluvial dataset list; do sleep 0.1; done

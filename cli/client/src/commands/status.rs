@@ -89,8 +89,9 @@ const SECTIONS: [(&str, &str, &str); 9] = [
          where state in ('Damaged', 'Missing') or (state = 'Incomplete' and (kind = 'copy' or root != '')) \
          union all select namespace, name, 'Dataset', 'its queue cannot be read: ' || queue_problem from datasets \
            where queue_problem is not null \
-         union all select namespace, name, 'Placement', 'no cluster is chosen: ' || reasons from placements \
-           where clusters = '[]'",
+         union all select namespace, name, 'Placement', 'no cluster is chosen' \
+           || coalesce(': ' || (select string_agg(key || ': ' || value, '; ') from json_each(reasons)), '') \
+           from placements where clusters = '[]'",
     ),
 ];
 
