@@ -76,6 +76,21 @@ pub(super) fn copy_to_continue<'a>(
             format!("choose another target{}", moved.unwrap_or_default())
         }
     };
+    if owner.cutover().is_some() && differences.is_none() {
+        let undo = inputs.command(&format!("cutover {name} --undo"));
+        return Err(format!(
+            "{uri} belongs to dataset {name}, which reads from {what} since its cutover; give that as the source, choose \
+             another target, or return to the old source with {undo}"
+        )
+        .into());
+    }
+    if owner.status.as_ref().is_some_and(|status| status.rollback.is_some()) && differences.is_some() {
+        let release = inputs.command(&format!("dataset rollback {name} --release"));
+        return Err(format!(
+            "{uri} is a copy of dataset {name}, which is rolled back; to copy the source again, first run {release}"
+        )
+        .into());
+    }
     if !is_changeable(owner) {
         return Err(format!("{uri} overlaps the copy of {what}; {instead}").into());
     }

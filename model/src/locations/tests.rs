@@ -6,7 +6,9 @@ use super::access::{End, Side};
 use super::probed::Probed;
 use super::*;
 use crate::kinds::datamigrate::Follow;
-use crate::kinds::{DataMigrate, DataMigrateSpec, Home, HomeState, MigrateMode};
+use crate::kinds::dataset::Cutover;
+use crate::kinds::dataset::history::Rollback;
+use crate::kinds::{DataMigrate, DataMigrateSpec, Dataset, Home, HomeState, MigrateMode, Mount};
 use crate::meta::ObjectMeta;
 use crate::uri::Uri;
 
@@ -93,6 +95,10 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     let homes = &mut dataset.status.get_or_insert_default().homes;
     homes.retain(|other| other.id() != home.id());
     homes.push(Home { root: "root".into(), files: 1, state: HomeState::Ready, kept, ..home });
+    let cutover = has("cut-over").then(|| Box::new(cutover_to(&dataset, &storage.metadata.name, &uri)));
+    let status = dataset.status.get_or_insert_default();
+    status.cutover = cutover;
+    status.rollback = has("rolled-back").then_some(Rollback { version: 1, time: Timestamp::UNIX_EPOCH });
     for secret in planned.resolved.secrets.iter().filter(|secret| secret.owner.starts_with("storage.")) {
         known.secrets.insert(storage.metadata.uid.clone(), secret.values.clone());
     }
@@ -104,6 +110,17 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
         *known.copies.entry(home.storage.clone()).or_default() += 1;
     }
     Ok(outcome)
+}
+
+fn cutover_to(dataset: &Dataset, storage: &str, copy: &Uri) -> Cutover {
+    Cutover {
+        storage: storage.to_owned(),
+        source: Mount { mount_point: copy.to_string(), path: "/".to_owned(), ..Mount::default() },
+        replaces: dataset.spec.locations(),
+        previous_cluster: None,
+        time: Timestamp::UNIX_EPOCH,
+        old_sources: None,
+    }
 }
 
 /// The outcome of the last of some commands. The hash in a second name reads `2`.
@@ -184,6 +201,8 @@ fn a_refusal_says_what_to_do() {
         ("s3://raw/a s3://bin/a by-hand; /d/b s3://raw/a", "overlaps the source of dataset a"),
         ("s3://raw/a /d/a source.endpoint=http://one; s3://raw/a /d/a source.endpoint=http://two", "on another server"),
         ("/d/a /d/a/copy", "--exclude"),
+        ("/d/a s3://bin/a rolled-back; /d/a s3://bin/a", "`fluvial dataset rollback a --release`"),
+        ("/d/a s3://bin/a cut-over; /d/a s3://bin/a", "which reads from s3://bin/a since its cutover"),
     ] {
         let outcome = last(commands);
         assert!(outcome.as_ref().is_err_and(|message| message.contains(advice)), "{commands}: {outcome:?}");
