@@ -203,6 +203,37 @@ fn retention_check_and_repository_errors_are_reported() {
     let unknown = api.fluvial(&["backup", "tree", "--repository", "nowhere"]).unwrap_err();
     assert!(unknown.contains("nowhere"), "{unknown}");
 
+    damage_a_pack(&repository);
+    let damaged = api.fluvial(&["repository", "check", "disk", "--read-data"]).unwrap_err();
+    assert!(damaged.contains("is damaged"), "{damaged}");
+    let condition = api.get("backuprepository", "disk").unwrap()["status"]["conditions"][0].clone();
+    assert_eq!((&condition["status"], &condition["reason"]), (&"False".into(), &"Damaged".into()));
+}
+
+// Promise: backups/verified-restore
+#[test]
+fn restore_from_a_damaged_repository_fails_as_corrupt() {
+    let up = Up::start(1, &["onprem"]);
+    let api = &up.api;
+    let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));
+    fs::create_dir_all(&source).unwrap();
+    fs::create_dir(&repository).unwrap();
+    fs::write(source.join("f"), tree::bytes(1, 3 << 20)).unwrap();
+    api.path_dataset("tree", &source);
+    path_repository(api, "disk", "onprem", &repository, &[]);
+    backup(api, "tree", "disk", "only");
+    damage_a_pack(&repository);
+
+    api.path_storage("homes", "onprem", &up.folder().join("homes"));
+    let restore = ["restore", "tree", "--repository", "disk", "--to", "homes", "--wait", "--timeout", "60s"];
+    let failed = api.fluvial(&restore).unwrap_err();
+    for part in ["Corrupt", "\"f\" cannot be restored", "fluvial repository check"] {
+        assert!(failed.contains(part), "{failed}");
+    }
+}
+
+/// Flips a bit in a pack that holds the contents of files.
+fn damage_a_pack(repository: &Path) {
     let packs =
         Command::new("find").arg(repository.join("data")).args(["-type", "f", "-size", "+1M"]).output().unwrap();
     let packs = String::from_utf8(packs.stdout).unwrap();
@@ -211,10 +242,6 @@ fn retention_check_and_repository_errors_are_reported() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(pack, bytes).unwrap();
-    let damaged = api.fluvial(&["repository", "check", "disk", "--read-data"]).unwrap_err();
-    assert!(damaged.contains("is damaged"), "{damaged}");
-    let condition = api.get("backuprepository", "disk").unwrap()["status"]["conditions"][0].clone();
-    assert_eq!((&condition["status"], &condition["reason"]), (&"False".into(), &"Damaged".into()));
 }
 
 /// Waits until an operation has moved some bytes and has not ended.

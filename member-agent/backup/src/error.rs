@@ -3,7 +3,7 @@
 use std::io;
 
 use fluvial_transfer::TransferError;
-use rustic_core::RusticError;
+use rustic_core::{ErrorKind, RusticError};
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]
@@ -138,7 +138,15 @@ impl BackupError {
         if error.is_incorrect_password() {
             return Self::WrongPassword { backend };
         }
-        Self::Repository { op, backend, message: error.display_log() }
+        let message = error.display_log();
+        // The library reveals an error's kind only in its message. With the right key, only damage keeps data from being
+        // decrypted.
+        if message.contains(&format!("related to {}", ErrorKind::Cryptography)) {
+            let what =
+                "stored data cannot be decrypted; list the damage with `fluvial repository check NAME --read-data`";
+            return Self::Damaged { backend, what: what.to_owned() };
+        }
+        Self::Repository { op, backend, message }
     }
 
     pub(crate) fn file(op: &'static str, file: &std::path::Path, source: io::Error) -> Self {

@@ -26,7 +26,7 @@ use crate::catalog::{SavedDigests, saved_report};
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::snapshot_backend::{SnapshotBackend, Top};
+use crate::snapshot_backend::{SnapshotBackend, Top, restore_error};
 use crate::tree::{Walk, entry_of, is_restored, mode_from_restic};
 
 /// What to restore, and where.
@@ -98,7 +98,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         Ok(Restored {
             snapshot: opened.snapshot,
             entry: opened.entry,
-            copy: copied?,
+            copy: copied.map_err(|error| restore_error(error, opened.repository))?,
             top_mode: opened.top_mode,
             lacks: opened.lacks,
         })
@@ -107,6 +107,8 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
 }
 
 struct Opened {
+    /// The repository's name in messages.
+    repository: String,
     backend: SnapshotBackend,
     snapshot: Snapshot,
     entry: Option<Entry>,
@@ -157,7 +159,7 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     }
     let top_mode = top.mode;
     let backend = SnapshotBackend::new(backend, indexed, top, Selection::new(&job.paths), repository.stop.clone());
-    Ok(Opened { backend, snapshot: summary, entry, root, top_mode, lacks, lock })
+    Ok(Opened { repository: at.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock })
 }
 
 /// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.

@@ -70,7 +70,7 @@ impl Inner {
                 op,
                 backend: self.name.clone(),
                 path: path.to_owned(),
-                source: std::io::Error::new(std::io::ErrorKind::InvalidData, error.to_string()),
+                source: std::io::Error::new(std::io::ErrorKind::InvalidData, error),
             },
         }
     }
@@ -130,11 +130,21 @@ impl Inner {
             .read_file_at(&file, number(offset), number(length))
             .map_err(|error| convert_error(*error))?;
         if bytes.len() as u64 != length {
-            let what = format!("{path} ends early");
+            let what = "its contents end early".to_owned();
             return Err(self.failed("read", path.as_str(), BackupError::Damaged { backend: self.name.clone(), what }));
         }
         Ok(bytes)
     }
+}
+
+/// Converts the error of a copy from a snapshot in `repository`. Damage passes through the copy as an I/O error.
+pub(crate) fn restore_error(error: TransferError, repository: String) -> BackupError {
+    if let TransferError::Io { path, source, .. } = &error
+        && let Some(BackupError::Damaged { what, .. }) = source.get_ref().and_then(|cause| cause.downcast_ref())
+    {
+        return BackupError::Damaged { backend: repository, what: format!("{path:?} cannot be restored: {what}") };
+    }
+    error.into()
 }
 
 /// A version token derived from a node's contents and metadata, not its path.

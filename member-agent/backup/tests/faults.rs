@@ -40,8 +40,9 @@ async fn corrupt_pack_is_found_by_read_data_check() {
     assert_eq!(structure.problems, [""; 0], "only reading the data detects the corruption");
     let data = bench.with_repository(|repository| repository.check(true)).await.unwrap();
     assert!(!data.problems.is_empty());
-    let restored = bench.restore("restored", "latest", &[]).await;
-    assert!(restored.is_err() && !bench.path("restored").exists(), "corrupt data must never be restored");
+    let error = bench.restore("restored", "latest", &[]).await.unwrap_err();
+    assert!(matches!(&error, BackupError::Damaged { what, .. } if what.contains("cannot be restored")), "{error}");
+    assert!(!bench.path("restored").exists(), "corrupt data must never be restored");
 
     fs::remove_file(pack).unwrap();
     let missing = bench.with_repository(|repository| repository.check(false)).await.unwrap();
