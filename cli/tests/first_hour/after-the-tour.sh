@@ -89,6 +89,8 @@ fluvial dataset cp numbers:train/numbers.txt one.txt
 cmp one.txt source/train/numbers.txt
 fluvial dataset cp numbers:train/numbers.txt new/folder/
 cmp new/folder/numbers.txt source/train/numbers.txt
+fluvial dataset cp numbers:train/numbers.txt new/other/.
+cmp new/other/numbers.txt source/train/numbers.txt
 refuses 'creating the directory one.txt/' fluvial dataset cp numbers:train/numbers.txt one.txt/
 refuses 'has no "nothing"' fluvial dataset cp numbers:nothing copy
 mkdir -m 700 private && echo secret > private/file

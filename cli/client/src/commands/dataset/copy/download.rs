@@ -81,6 +81,12 @@ fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
     Ok(directory.join(name))
 }
 
+/// Whether a destination ends with `/` or `/.`, and so cannot be a file's own name.
+fn names_directory(destination: &Path) -> bool {
+    let text = destination.as_os_str().as_encoded_bytes();
+    text.ends_with(b"/") || text.ends_with(b"/.")
+}
+
 /// Writes `data` into a new file at `offset`. Blocks of zeros are skipped, so that they become holes.
 fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; 4096] = [0; 4096];
@@ -135,9 +141,9 @@ impl<'a> Download<'a> {
         // With --force or --skip-existing, a whole dataset updates its earlier copy in the target, instead of going
         // inside that copy.
         let is_repeat = path.is_empty() && self.existing != Existing::Refuse && self.has_copy_in(&target);
-        // A destination that ends with a slash cannot be a file's own name, so it is the directory to put the file in.
-        if entry["type"] != "directory" && target.as_os_str().as_encoded_bytes().ends_with(b"/") {
-            fs::create_dir_all(&target).with_context(|| format!("creating the directory {}", target.display()))?;
+        if entry["type"] != "directory" && names_directory(&target) {
+            fs::create_dir_all(target.components().as_path())
+                .with_context(|| format!("creating the directory {}", target.display()))?;
         }
         if target.is_dir() && !is_repeat {
             target = inside(&target, path.rsplit('/').next().filter(|last| !last.is_empty()).unwrap_or(name))?;
