@@ -76,6 +76,10 @@ impl Failure {
         self.code() == Some(404)
     }
 
+    pub(crate) fn is_already_exists(&self) -> bool {
+        matches!(self, Self::Refused(status) if status.reason == "AlreadyExists")
+    }
+
     /// Whether the failure may be transient.
     pub fn is_transient(&self) -> bool {
         match self {
@@ -89,6 +93,11 @@ impl Failure {
 /// Whether a call failed because the user lacks a permission.
 pub(crate) fn is_forbidden(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Failure>().and_then(Failure::code) == Some(403)
+}
+
+/// Adds `advice` to the error of a call that failed because the object exists already.
+pub(crate) fn advise_if_exists(error: anyhow::Error, advice: &str) -> anyhow::Error {
+    if error.downcast_ref().is_some_and(Failure::is_already_exists) { anyhow!("{error:#}: {advice}") } else { error }
 }
 
 /// The path of the kubeconfig to use: `named` if given, otherwise the default one in the `home` directory.

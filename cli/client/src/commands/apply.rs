@@ -236,7 +236,7 @@ async fn create_or_patch(client: &Client, document: &Document<'_>, query: &[(&st
                 match client::write(client, Method::POST, &path, Some((JSON, &document.body))).await {
                     Ok(_) => return Ok(Done::Created),
                     // Another writer created it first; retry as an update.
-                    Err(Failure::Refused(status)) if status.reason == "AlreadyExists" => continue,
+                    Err(failure) if failure.is_already_exists() => continue,
                     Err(failure) => return Err(failure.into()),
                 }
             }

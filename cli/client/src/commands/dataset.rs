@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{Dataset, DatasetSpec, Mount};
@@ -31,7 +31,7 @@ pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
 use super::{delete, report};
 use crate::args::{Namespace, duration, pair};
-use crate::client::{self, Failure, MERGE_PATCH};
+use crate::client::{self, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::{objects, output};
 
@@ -165,13 +165,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let client = client::connect(kubeconfig).await?;
             let namespace = arguments.namespace.of(&client);
             let named = format!("{} -n {namespace}", request.name);
-            let made = create(&client, namespace, request).await.map_err(|error| match error.downcast_ref() {
-                Some(Failure::Refused(status)) if status.reason == "AlreadyExists" => anyhow!(
-                    "{error:#}: change it with `fluvial dataset set-source {named} --source URI`, or run `fluvial \
-                     dataset delete {named}` first"
-                ),
-                _ => error,
-            })?;
+            let advice = format!(
+                "change it with `fluvial dataset set-source {named} --source URI`, or run `fluvial dataset delete \
+                 {named}` first"
+            );
+            let made = create(&client, namespace, request).await;
+            let made = made.map_err(|error| client::advise_if_exists(error, &advice))?;
             let name = &made.metadata.name;
             let created = format!("dataset.data.fluid.io/{name} created");
             if !arguments.wait {

@@ -232,7 +232,7 @@ impl OptionsSecret {
         let collection = objects::path(&Secret::INFO, &self.namespace, None);
         let create = || client::write(client, Method::POST, &collection, Some((JSON, &secret)));
         match create().await {
-            Err(Failure::Refused(status)) if status.reason == "AlreadyExists" => {}
+            Err(failure) if failure.is_already_exists() => {}
             created => return Ok(created.map(|_| ())?),
         }
         // If the owner was just deleted, the garbage collector may delete its Secret at any moment.

@@ -18,7 +18,7 @@ use kube::Client;
 
 use super::dataset::name_and_version;
 use crate::args::{Namespace, duration};
-use crate::client::{self, Failure, JSON};
+use crate::client::{self, JSON};
 use crate::kinds::in_path;
 use crate::scans::scan_problem;
 use crate::wait::{self, Check, interruptible};
@@ -142,13 +142,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
     check_version(&client, &namespace, &spec).await.context("the placement was not created")?;
     let named = format!("{} -n {namespace}", arguments.name);
-    let made = create(&client, &namespace, &arguments.name, spec).await.map_err(|error| match error.downcast_ref() {
-        Some(Failure::Refused(status)) if status.reason == "AlreadyExists" => anyhow!(
-            "{error:#}: see its caches with `fluvial describe placement {named}`, or change it with `fluvial placement \
-             edit {named}`"
-        ),
-        _ => error,
-    })?;
+    let advice = format!(
+        "see its caches with `fluvial describe placement {named}`, or change it with `fluvial placement edit {named}`"
+    );
+    let made = create(&client, &namespace, &arguments.name, spec).await;
+    let made = made.map_err(|error| client::advise_if_exists(error, &advice))?;
     let created = format!("placement.fluvial.io/{} created", made.metadata.name);
     if !arguments.wait {
         return arguments.print.print(&created, &made);
