@@ -171,6 +171,7 @@ fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
 // Promise: inspections/nothing-stored
 // Promise: inspections/one-location
 // Promise: inspections/same-plan
+// Promise: locations/dry-run
 #[test]
 fn locations_are_previewed_listed_and_compared_without_registering_them() {
     run_with_buckets(read("cli/tests/first_hour/inspections.sh"));

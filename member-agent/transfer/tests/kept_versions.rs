@@ -85,6 +85,7 @@ async fn an_open_reader_finds_a_file_that_was_emptied_or_shortened() {
     }
 }
 
+// Promise: sync/lost-files
 // Promise: sync/set-aside
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_replaced_only_once_it_is_set_aside_and_a_lost_one_is_named() {

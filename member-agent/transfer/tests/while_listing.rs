@@ -89,6 +89,7 @@ async fn a_resumed_copy_ends_with_what_the_source_has_by_then() {
     assert_eq!((report.root, report.totals.files), (again.root, 4));
 }
 
+// Promise: sync/copy-while-listing
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_written_early_into_a_target_with_files_or_under_a_limit() {
     let (minio, bench) = (Minio::start(), Bench::new());

@@ -75,6 +75,7 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     assert_eq!(used(), before - SIZE as u64);
 }
 
+// Promise: sync/collection
 // Promise: sync/last-copy
 // Promise: sync/set-aside
 #[test]

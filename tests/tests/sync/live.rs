@@ -32,6 +32,7 @@ fn rclone(minio: &Minio, azurite: Option<&Azurite>, arguments: &[&str]) {
     stdout_of(command.args(["--config", ""]).args(arguments).output().unwrap()).unwrap();
 }
 
+// Promise: sync/proof
 #[test]
 fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still() {
     let (mut federation, minio, azurite) = (Federation::start(1, &["a", "b"]), Minio::start(), Azurite::start());

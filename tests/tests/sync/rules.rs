@@ -8,6 +8,7 @@ use fluvial_tests::tree;
 use super::{run, small_dataset};
 use crate::bad_input::Tmpfs;
 
+// Promise: sync/empty-source
 // Promise: sync/takeover
 #[test]
 fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {

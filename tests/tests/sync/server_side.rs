@@ -50,6 +50,7 @@ fn assert_all_copies_have_version(api: &Api, version: u64, digested: bool) {
     assert!(status["homes"].as_array().unwrap().iter().all(|home| home["root"] == status["root"]), "{status}");
 }
 
+// Promise: sync/missing-digests
 // Promise: sync/server-side
 #[test]
 fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
