@@ -224,6 +224,7 @@ fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
 }
 
 // Promise: datasets/scan-triggers
+// Promise: datasets/failed-scan
 #[test]
 fn changed_sources_are_rescanned_on_request_and_periodically() {
     let up = Up::start(1, &["a"]);

@@ -221,6 +221,7 @@ fn files_and_parts_are_spread_while_one_node_joins_and_another_is_killed() {
 
 // Promise: migrations/late-writes
 // Promise: migrations/left-out
+// Promise: migrations/node-loss
 #[test]
 fn the_work_of_a_silent_node_goes_to_others_and_its_late_writes_do_no_harm() {
     let mut bed = Bed::start(&["n1", STRANGER], [MEDIUM; 300].into_iter());

@@ -142,6 +142,7 @@ fn table(codec: &str) -> Tree {
 }
 
 // Promise: tables/relocation
+// Promise: tables/old-place
 #[test]
 fn paths_sizes_and_bounds_are_those_of_the_new_files() {
     for codec in ["null", "deflate", "snappy", "zstandard"] {

@@ -138,6 +138,7 @@ impl Lake {
 
 // Promise: tables/commits-last
 // Promise: tables/live-tables
+// Promise: tables/commits-leave-first
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_arrive_after_their_data_and_leave_before_it() {
     for order in [
@@ -231,6 +232,7 @@ async fn a_listing_is_not_taken_for_a_snapshot() {
     .await;
 }
 
+// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pointer_is_copied_as_it_was_before_the_data_were_listed() {
     Lake::both_ways("+snapshots/a +repo", async |lake| {
@@ -275,6 +277,7 @@ async fn a_renamed_file_keeps_its_old_name_until_the_commit_arrives() {
     assert!(lake.bench.path("mirror/a").exists() && lake.bench.path("mirror/b").exists());
 }
 
+// Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_notification_of_a_commit_brings_its_whole_table() {
     let (minio, bench) = (Minio::start(), Bench::new());
@@ -295,6 +298,7 @@ async fn a_notification_of_a_commit_brings_its_whole_table() {
     );
 }
 
+// Promise: tables/commits-last
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_that_has_reported_one_path_of_a_table_keeps_the_order() {
     let lake = Lake::new("+t/a +t/_delta_log/0.json", true).await;

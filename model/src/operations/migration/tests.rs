@@ -121,6 +121,7 @@ fn done(root: &str) -> MigrateReport {
     MigrateReport { version, ..report(MigratePhase::Done) }
 }
 
+// Promise: limits/estimate
 #[test]
 fn plan_estimates_duration_and_cost() {
     let mut world = world();

@@ -63,6 +63,7 @@ fn unmounted_disk_fails_at_once_and_a_deleted_folder_is_filled_again() {
 }
 
 // Promise: sync/gives-up
+// Promise: migrations/transient
 #[test]
 fn one_time_sync_gives_up_on_a_fault_and_keeps_its_work() {
     let mut up = Up::start(1, &["a"]);
