@@ -135,6 +135,7 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
     assert_eq!(tree::difference(&source, &folder(&other.api.home("tree", "disk"))), "");
 }
 
+// Promise: backups/restic
 #[test]
 fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories() {
     let up = Up::start(1, &["onprem"]);
@@ -171,6 +172,8 @@ fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories
     assert_eq!(fs::read(directory.join(&one)).unwrap(), fs::read(source.join(&one)).unwrap());
 }
 
+// Promise: backups/check
+// Promise: backups/retention
 #[test]
 fn retention_check_and_repository_errors_are_reported() {
     let up = Up::start(1, &["onprem"]);

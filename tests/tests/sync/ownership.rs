@@ -32,6 +32,7 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
 
 // Promise: ownership/overlap
 // Promise: ownership/removal
+// Promise: ownership/links
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {
     let up = Up::start(1, &["a"]);
@@ -146,6 +147,7 @@ fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
 // Promise: ownership/restored-hub
 // Promise: ownership/retention
 // Promise: ownership/take-over
+// Promise: ownership/version-numbers
 #[test]
 fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     let mut federation = Federation::start(1, &["a"]);

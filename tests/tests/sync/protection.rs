@@ -33,6 +33,7 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
 // Promise: protection/follows
 // Promise: protection/removal
 // Promise: protection/repair
+// Promise: protection/damage
 #[test]
 fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     let up = Up::start(1, &["a"]);

@@ -209,6 +209,7 @@ fn a_drain_stops_at_a_version_that_it_cannot_move() {
 
 // Promise: protection/returned
 // Promise: protection/room
+// Promise: protection/damage
 #[test]
 fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
     let up = Up::start(1, &["a"]);

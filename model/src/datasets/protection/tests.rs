@@ -204,6 +204,7 @@ impl World {
 }
 
 // Promise: protection/replacement
+// Promise: protection/removal
 #[test]
 fn a_copy_that_stays_away_is_replaced_and_removed_only_after_a_verification() {
     let mut world = World::protected();
@@ -274,6 +275,7 @@ fn a_hub_that_was_cut_off_starts_no_copy() {
 }
 
 // Promise: protection/follows
+// Promise: protection/damage
 #[test]
 fn one_copy_reads_the_source_and_the_others_wait_while_it_fails() {
     let mut world = World::protected();

@@ -56,6 +56,7 @@ fn another_fleet_continues_the_copy_of_the_same_source() {
 }
 
 // Promise: ownership/inherited-files
+// Promise: ownership/same-source
 #[test]
 fn another_source_inherits_a_copy_only_with_consent() {
     let old = Up::start(1, &["a"]);
