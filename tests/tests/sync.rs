@@ -197,7 +197,8 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
     run(api, "sync d --to two --wait", 0, "");
     run(api, "verify d", 0, "is intact");
     let home = PathBuf::from(api.home("d", "one").trim_start_matches("file://"));
-    fs::write(mirror.join("1"), "FILE 1").unwrap();
+    // The size and the time stay, so only reading the file shows the damage.
+    restore_points::rot(&mirror.join("1"));
     run(api, "verify d --storage one", 0, "is intact");
     run(api, "verify d --storage two", 1, "two/d/1: its contents differ");
     assert_eq!(states(api), ["one copy Ready", "two mirror Damaged"]);
@@ -293,4 +294,37 @@ fn sync_and_repair_work_over_a_relay() {
     fs::remove_file(folder.join("there/d/5")).unwrap();
     run(api, "verify d --repair", 0, "1 repaired");
     assert_eq!(tree::difference(&source, &folder.join("there/d")), "");
+}
+
+// Promise: sync/interval
+// Promise: sync/lag
+// Promise: sync/watched-folders
+#[test]
+fn a_follower_that_cannot_watch_says_why_and_lists_both_ends_until_it_is_paused() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    let mirror = up.folder().join("one/d");
+    run(api, "dataset set-source d --follow-links --wait", 0, "");
+    run(api, "sync d --to one --follow --interval 1s --name follower --wait", 0, "Following");
+    api.wait_until("datamigrate", "follower", "/status/follow/watch", |why| why.to_string().contains("follows links"));
+    // In this state, only the agent's own listings start a pass.
+    let until_idle = || {
+        api.wait_until("datamigrate", "follower", "/status/follow", |follow| {
+            follow["polls"]["replacePasses"] == true && follow["lagBoundSeconds"].is_u64()
+        });
+    };
+
+    until_idle();
+    fs::write(source.join("new"), "new").unwrap();
+    until_file(&mirror.join("new"), "new");
+    until_idle();
+    fs::remove_file(mirror.join("3")).unwrap();
+    until_file(&mirror.join("3"), "file 3");
+
+    until_idle();
+    run(api, "op pause follower", 0, "");
+    api.wait_until("datamigrate", "follower", "/status", |status| {
+        status["phase"] == "Paused" && status["follow"]["lagBoundSeconds"].is_null()
+    });
 }

@@ -131,6 +131,7 @@ fn folders_and_uris_are_registered_once_and_mistakes_leave_nothing() {
 // Promise: locations/second-source
 // Promise: locations/single-file
 // Promise: locations/way-back
+// Promise: sync/bwlimit
 #[test]
 fn commands_on_the_same_places_do_not_overrule_each_other() {
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));

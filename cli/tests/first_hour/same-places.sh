@@ -97,6 +97,7 @@ done
 if fluvial sync ./large --to ./disk/large --bwlimit 10K --name patient --timeout 2s; then exit 1; fi
 until fluvial get datamigrate patient | grep Executing; do sleep 0.1; done
 test "$(fluvial get datamigrate patient -o json | grep -c '"cancel": *true')" = 0
+fluvial get datamigrate patient -o json | grep '"bytesPerSecond": *10240\b'
 fluvial op cancel patient
 fluvial sync ./large --to ./disk/large
 cmp large/file disk/large/file

@@ -260,6 +260,7 @@ fn migration(to: &str) -> OperationRegistration {
 
 // Promise: kubernetes/operations
 // Promise: kubernetes/operations-wait
+// Promise: sync/unsupported
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;
@@ -287,6 +288,10 @@ async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
             "{refused}"
         );
     }
+    let mut cutover = migration("open");
+    cutover.spec["mode"] = json!("cutover");
+    let refused = alpha.operate(&cutover).await.unwrap_err();
+    assert!(refused.message().contains("run `fluvial cutover` on the hub"), "{refused}");
     let mut offer = migration("open");
     alpha.operate(&offer).await.unwrap();
     let found = async || {
