@@ -508,6 +508,7 @@ async fn rejoin_keeps_identity_and_rejects_another_cluster() {
     assert!(matches!(&error, join::Error::OtherCluster { cluster, .. } if cluster == CLUSTER));
 }
 
+// Promise: security/join-token
 #[tokio::test(flavor = "multi_thread")]
 async fn token_goes_only_to_pinned_hub_and_key_is_reused() {
     let (right, wrong) = (Hub::start().await, Hub::start().await);

@@ -167,6 +167,7 @@ async fn unreachable_source_is_read_over_reverse_connection() {
     cut(&connections).await;
 }
 
+// Promise: security/peer-identity
 #[tokio::test(flavor = "multi_thread")]
 async fn reverse_connections_from_impostors_are_rejected() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
@@ -238,6 +239,7 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
 }
 
 // Promise: migrations/relay
+// Promise: security/peer-identity
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_is_served_only_to_its_reader_and_only_until_the_operation_ends() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();

@@ -52,6 +52,7 @@ async fn open_warns_only_users_and_stays_deleted() {
     hub.send(by("bob", "PATCH", &format!("{DATASETS}/early"), &adds_nothing)).await.ok(200);
 }
 
+// Promise: grants/any-place
 // Promise: grants/labels
 // Promise: grants/refusals
 // Promise: grants/trusted
@@ -81,6 +82,7 @@ async fn a_user_gets_nothing_that_is_reserved_for_administrators() {
     assert_eq!(hub.merge(ours, &bucket("aws")).await.ok(200)["metadata"]["annotations"][TRUSTED], "false");
 }
 
+// Promise: grants/refusals
 #[tokio::test]
 async fn errors_name_the_grants_and_no_storage_of_others() {
     let hub = start(true).await;

@@ -56,6 +56,7 @@ async fn permission_changes_take_effect_before_the_response() {
 }
 
 // Promise: security/permission-changes
+// Promise: security/rbac
 #[tokio::test]
 async fn binding_grants_access_to_its_namespace_until_deleted() {
     let hub = Hub::with_roles().await;
@@ -252,6 +253,7 @@ async fn access_reviews_agree_with_the_rules() {
     }
 }
 
+// Promise: security/no-escalation
 #[tokio::test]
 async fn new_user_is_limited_to_groups_the_creator_may_impersonate() {
     let hub = Hub::with_roles().await;

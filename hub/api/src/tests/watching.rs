@@ -53,6 +53,7 @@ fn labelled(name: &str, tier: &str) -> Value {
     body
 }
 
+// Promise: hubs/watch
 #[tokio::test]
 async fn watch_sends_existing_objects_then_changes() {
     let hub = Hub::start().await;
@@ -70,6 +71,7 @@ async fn watch_sends_existing_objects_then_changes() {
     assert_eq!(deleted["object"]["metadata"]["resourceVersion"], hub.store.revision().to_string());
 }
 
+// Promise: hubs/watch
 #[tokio::test]
 async fn a_watch_resumes_after_a_version() {
     let hub = Hub::start().await;

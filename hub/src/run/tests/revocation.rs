@@ -87,6 +87,7 @@ async fn a_node_is_revoked_whatever_the_clocks_show_and_once_for_each_request() 
     hub.hub.shutdown().await;
 }
 
+// Promise: security/revocation
 #[tokio::test(flavor = "multi_thread")]
 async fn removing_a_cluster_revokes_certificates_from_a_hub_whose_clock_is_ahead() {
     let hub = TestHub::start().await;

@@ -92,6 +92,7 @@ fn the_suggested_command_quotes_what_a_user_wrote() {
     assert!(why.contains(r"--uri 's3://data/it'\''s; $(x)' "), "{why}");
 }
 
+// Promise: security/lent-identity
 #[test]
 fn a_storage_lends_only_to_what_the_hub_derives_from_it() {
     opens("b", &dataset("s3://vault/all/x", json!({})), Access::Read).unwrap_err();
@@ -126,6 +127,7 @@ fn external_engines_do_not_get_the_identity() {
     }
 }
 
+// Promise: security/programs
 #[test]
 fn every_way_of_lending_keeps_users_programs_away_until_a_grant_names_their_namespace() {
     let refusing = |loans: &Loans, namespace: &str| {
