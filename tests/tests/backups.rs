@@ -213,6 +213,24 @@ fn retention_check_and_repository_errors_are_reported() {
     assert_eq!((&condition["status"], &condition["reason"]), (&"False".into(), &"Damaged".into()));
 }
 
+// Promise: backups/late-secret
+#[test]
+fn a_repository_becomes_ready_when_its_secret_is_created() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let password = serde_json::json!({ "name": "late", "key": "password" });
+    let uri = file_uri(&up.folder().join("repository"));
+    let repository = serde_json::json!({
+        "apiVersion": "fluvial.io/v1alpha1", "kind": "BackupRepository", "metadata": { "name": "disk" },
+        "spec": { "uri": uri, "cluster": "a", "create": true, "passwordSecretRef": password },
+    });
+    api.apply(&repository.to_string()).unwrap();
+    let names_secret = |conditions: &Value| conditions.to_string().contains("default/late/password");
+    api.wait_until("backuprepository", "disk", "/status/conditions", names_secret);
+    api.kubectl(&["create", "secret", "generic", "late", "--from-literal=password=word"]).unwrap();
+    api.wait_until("backuprepository", "disk", "/status/conditions/0/status", |ready| ready == "True");
+}
+
 // Promise: backups/verified-restore
 #[test]
 fn restore_from_a_damaged_repository_fails_as_corrupt() {

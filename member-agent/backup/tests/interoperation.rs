@@ -185,7 +185,10 @@ async fn prune_applies_retention_and_frees_space() {
         fs::write(source.join("f"), noise(10 + round, 4 << 20)).unwrap();
         bench.save(&source).await.unwrap();
     }
-    bench.restic(&["backup", bench.path("blocks").to_str().unwrap()]).unwrap();
+    // restic has more snapshots than the policy would keep.
+    for _ in 0..3 {
+        bench.restic(&["backup", bench.path("blocks").to_str().unwrap()]).unwrap();
+    }
     let full = bench.repository_bytes();
     let retention = Retention { last: Some(2), ..Retention::default() };
     let (asked, other) = (retention.clone(), crate::support::dataset("other"));
@@ -193,7 +196,7 @@ async fn prune_applies_retention_and_frees_space() {
     let forgotten = bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap();
     assert_eq!(forgotten, 2);
     let (snapshots, count) = bench.with_repository(|repository| repository.snapshots()).await.unwrap();
-    assert_eq!((snapshots.len(), count), (3, 3), "two snapshots by Fluvial and one by restic");
+    assert_eq!((snapshots.len(), count), (5, 5), "two snapshots by Fluvial and three by restic");
     assert!(full - bench.repository_bytes() > 7 << 20, "{full} bytes became {}", bench.repository_bytes());
     bench.restic(&["check", "--read-data"]).unwrap();
     bench.restore("restored", "latest", &[]).await.unwrap();

@@ -223,6 +223,19 @@ async fn file_rewritten_with_the_same_size_and_time_is_saved_again_once() {
     assert_eq!(fs::read(bench.path("restored/f")).unwrap(), b"two");
 }
 
+// Promise: backups/locks
+#[tokio::test]
+async fn a_backup_holds_a_lock_while_it_reads() {
+    let bench = bench_with("a").await;
+    let locks = bench.path("repository/locks");
+    let job = hooked(&bench, Detail::Full, move |name, _| {
+        let is_locked = fs::read_dir(&locks).is_ok_and(|mut entries| entries.next().is_some());
+        denied_if(!is_locked, name)
+    });
+    let saved = run(&bench, job).await.unwrap();
+    assert_eq!((saved.bytes_read, saved.files), (10, Summary::default()));
+}
+
 // Promise: backups/source-first
 #[tokio::test]
 async fn mirror_is_saved_as_its_version_describes_it() {

@@ -45,6 +45,10 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
     run(api, "sync d --to one --path sales --dry-run", 1, "overlaps the source of dataset sales");
     run(api, "sync d --to one --path restic --wait", 1, "overlaps the backup repository safe");
     run(api, "sync d --to one --path _catalog --wait", 1, "overlaps the exports of the catalog");
+    files(&folder.join("one/theirs"), "theirs");
+    run(api, "namespace create team", 0, "");
+    run(api, &format!("dataset create theirs -n team --mount {}/one/theirs --wait", folder.display()), 0, "");
+    run(api, "sync d --to one --path theirs --wait", 1, "overlaps the source of a dataset in another namespace");
     run(api, "backup d --repository safe --wait", 0, "");
     let restore = format!("restore d --repository safe --cluster a --wait --directory {}", folder.display());
     run(api, &format!("{restore}/one/sales/restored"), 1, "overlaps the source of dataset sales");

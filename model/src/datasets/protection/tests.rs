@@ -640,6 +640,19 @@ fn draining() -> World {
     world
 }
 
+// Promise: protection/shortening
+#[test]
+fn a_shorter_keep_applies_to_the_existing_restore_points() {
+    let mut world = World::protected();
+    world.change_source(10);
+    world.after(1);
+    world.rule.spec.keep = Some("1h".into());
+    world.after(58);
+    assert_eq!(world.restore_points(), [1, 2]);
+    world.after(3);
+    assert_eq!(world.restore_points(), [2]);
+}
+
 // Promise: protection/drain-target
 #[test]
 fn a_drain_merges_two_copies_only_if_no_other_storage_is_left() {
