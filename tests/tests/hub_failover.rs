@@ -1,7 +1,9 @@
 //! What people see while hubs are down: commands go on to the next hub, and a lone survivor saves a snapshot.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc;
 
 use fluvial_tests::bed::{bed_bin, free_port};
 use fluvial_tests::federation::{Api, DEADLINE, Federation};
@@ -140,4 +142,47 @@ fn a_command_passes_by_dead_hubs_behind_one_address() {
     .unwrap();
     let created = outsider.command().args(["namespace", "create", "team"]).output().unwrap();
     assert!(created.status.success() && !String::from_utf8_lossy(&created.stderr).contains("; using"), "{created:?}");
+}
+
+/// Starts a stand-in for a hub that tells its version, and sends `answer` to every write before it closes the
+/// connection. Returns its URL and the request lines of the writes.
+fn failing_hub(answer: &'static str) -> (String, mpsc::Receiver<String>) {
+    const VERSION: &str = "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{\"gitVersion\":\"v1.0.0+fluvial\"}";
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, writes) = mpsc::channel();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let mut line = String::new();
+            BufReader::new(&client).read_line(&mut line).unwrap();
+            let is_write = line.starts_with("POST");
+            if is_write {
+                sender.send(line).unwrap();
+            }
+            let _ = client.write_all(if is_write { answer } else { VERSION }.as_bytes());
+            let _ = client.shutdown(Shutdown::Write);
+            // Closing with unread input would reset the connection, and could discard the answer.
+            let _ = std::io::copy(&mut client, &mut std::io::sink());
+        }
+    });
+    (url, writes)
+}
+
+// Promise: hubs/failover
+#[test]
+fn a_command_sends_a_write_of_unknown_outcome_only_once() {
+    // The fleet only provides a valid kubeconfig.
+    let fleet = Federation::start(1, &[]);
+    let settings = fs::read_to_string(&fleet.api.kubeconfig).unwrap();
+    let api = Api { kubeconfig: fleet.folder().join("stand-in.kubeconfig") };
+    for (answer, expected) in [
+        ("", "it is not known whether the change was made"),
+        ("HTTP/1.1 504 Gateway Timeout\r\nconnection: close\r\n\r\n", "answered 504"),
+    ] {
+        let (url, writes) = failing_hub(answer);
+        fs::write(&api.kubeconfig, settings.replace(&fleet.urls[0], &url)).unwrap();
+        let error = api.fluvial(&["namespace", "create", "team"]).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+        assert_eq!(writes.try_iter().count(), 1, "{error}");
+    }
 }

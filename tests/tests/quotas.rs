@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
+use fluvial_tests::bed::fluvial_bin;
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
@@ -142,6 +144,19 @@ fn text_stays_text_and_oversized_input_names_the_limit() {
         api.fluvial(&["query", "-o", "csv", sql]).unwrap().trim_end(),
         "'@a,b,c,d\n'=1+1,-1,-2.5,\\u001b\\u202e"
     );
+    let escaped = api.fluvial(&["query", "-o", "json", sql]).unwrap();
+    assert!(escaped.is_ascii(), "{escaped:?}");
+    assert_eq!(serde_json::from_str::<Value>(&escaped).unwrap()[0]["d"], "\u{1b}\u{202e}");
+
+    // A job's log is escaped only on a terminal, which `script` provides.
+    let job = ["process", "d", "--name", "clears", "--mount-path", "/mnt", "--wait", "--timeout", "60s", "--"];
+    api.fluvial(&[&job[..], &["sh", "-c", r"printf 'a\033[2J\n'"]].concat()).unwrap();
+    assert_eq!(api.fluvial(&["op", "logs", "clears"]).unwrap(), "a\u{1b}[2J\n");
+    let mut terminal = Command::new("script");
+    terminal.args(["-qec", r#""$PROGRAM" --kubeconfig "$CONFIG" op logs clears"#, "/dev/null"]);
+    terminal.env("SHELL", "/bin/sh").env("PROGRAM", fluvial_bin()).env("CONFIG", &api.kubeconfig);
+    let shown = terminal.env("XDG_CACHE_HOME", up.folder().join("client-cache")).output().unwrap();
+    assert!(String::from_utf8_lossy(&shown.stdout).contains(r"a\u001b[2J"), "{shown:?}");
 
     let data = json!({ "key": "x".repeat(3_000_000) });
     let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "s" }, "stringData": data });

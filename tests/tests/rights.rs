@@ -177,16 +177,16 @@ fn revocation_denies_new_requests_and_ends_open_watches() {
         admin.kubectl(&["create", "rolebinding", &name, "--clusterrole=view", &user, "-n", "default"]).unwrap();
     };
     let mut people = Vec::new();
-    for arguments in [&["ann"][..], &["bob", "--token"], &["cid", "--token"]] {
+    for arguments in [&["ann"][..], &["bob", "--token"], &["cid", "--token"], &["dan"]] {
         binding(arguments[0]);
         let api = user(admin, up.folder(), arguments);
         can(&api, &["watch", "datasets.data.fluid.io"], true);
         people.push((arguments[0], Watching::start(&api), api));
     }
-    // Revoke a certificate and a token with `user revoke`, and another token by deleting its user.
+    // Revoke a certificate and a token with `user revoke`, and one more of each by deleting its user.
     admin.fluvial(&["user", "revoke", "ann"]).unwrap();
     admin.fluvial(&["user", "revoke", "bob"]).unwrap();
-    admin.kubectl(&["delete", "users.fluvial.io", "cid"]).unwrap();
+    admin.kubectl(&["delete", "users.fluvial.io", "cid", "dan"]).unwrap();
     for (name, watching, api) in &mut people {
         watching.ended();
         let error = api.kubectl(&["get", "datasets"]).expect_err(name);

@@ -3,8 +3,11 @@
 use axum::body::Body;
 use fluvial_certs::Identity;
 use fluvial_hub_core::access::Caller;
+use fluvial_hub_core::clock::SystemClock;
+use fluvial_hub_core::defaults::ensure_roles;
 use fluvial_hub_core::rights::AuthorizationCache;
 use fluvial_kinds::access::{Action, ActionTarget, UserInfo};
+use fluvial_kinds::default_roles::AUTOUPDATE;
 use http::Request;
 use http::header::CONTENT_TYPE;
 use http_body_util::BodyExt as _;
@@ -280,6 +283,21 @@ async fn new_user_is_limited_to_groups_the_creator_may_impersonate() {
     hub.send(by("ann", "PATCH", &format!("{users}/bob"), &json!({ "metadata": { "labels": { "a": "b" } } })))
         .await
         .ok(200);
+}
+
+// Promise: security/rbac
+#[tokio::test]
+async fn a_stored_default_role_gets_its_rules_back_unless_autoupdate_is_off() {
+    let (hub, view) = (Hub::with_roles().await, format!("{RBAC}/clusterroles/view"));
+    let rules = json!([{ "verbs": ["get"], "apiGroups": ["other"], "resources": ["things"] }]);
+    for (autoupdate, is_restored) in [("false", false), ("true", true)] {
+        let patch = json!({ "metadata": { "annotations": { AUTOUPDATE: autoupdate } }, "rules": rules });
+        hub.merge(&view, &patch).await.ok(200);
+        ensure_roles(&hub.state.objects, &SystemClock).await.unwrap();
+        let stored = hub.get(&view).await.ok(200)["rules"].to_string();
+        assert!(stored.contains("things"), "{stored}");
+        assert_eq!(stored.contains("datasets"), is_restored, "{stored}");
+    }
 }
 
 // Promise: limits/objects
