@@ -3,12 +3,16 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_tests::azurite::Azurite;
-use fluvial_tests::federation::Up;
+use fluvial_tests::federation::{DEADLINE, Up};
+use fluvial_tests::memory_s3::{MemoryS3, Verdict};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::{HomeKind, Mounted, writable_dataset};
 use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
 /// The directory of a `file://` home.
@@ -175,6 +179,83 @@ fn migration_within_one_store_uses_server_side_copy() {
     api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
     api.fluvial(&["migrate", "tree", "--to", "disk", "--wait", "--timeout", "60s"]).unwrap();
     assert_eq!(tree::difference(&source, &folder(&api.home("tree", "disk"))), "");
+}
+
+// Promise: limits/lowest
+#[test]
+fn the_lowest_of_several_quotas_refuses_a_migration() {
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("file"), [1; 1000]).unwrap();
+    api.path_dataset("set", &source);
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    // The lowest is neither the first nor the last, by name or by age.
+    for (name, bytes) in [("large", 1_000_000), ("narrow", 10), ("wide", 2_000_000)] {
+        let quota = json!({
+            "apiVersion": "fluvial.io/v1alpha1", "kind": "Quota", "metadata": { "name": name },
+            "spec": { "storageBytes": bytes },
+        });
+        api.apply(&quota.to_string()).unwrap();
+    }
+    api.begin_migration("over", "set", "disk");
+    let (phase, message) = api.ended("over");
+    assert!(phase == "Failed" && message.contains("quota \"narrow\""), "{phase}: {message}");
+}
+
+// Promise: migrations/export
+// Promise: migrations/external-failures
+#[test]
+fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
+    let (has_begun, is_open) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let gate = (has_begun.clone(), is_open.clone());
+    let store = MemoryS3::start_with_gate(move |request| {
+        let (has_begun, is_open) = &gate;
+        let writes = request.method == "PUT" && request.uri.path().ends_with("/shared/ours");
+        has_begun.fetch_or(writes, Ordering::Relaxed);
+        if writes && !is_open.load(Ordering::Relaxed) { Verdict::Hold } else { Verdict::Pass }
+    });
+    let up = Up::start(1, &["a"]);
+    let (api, source) = (&up.api, up.folder().join("source"));
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("ours"), "ours").unwrap();
+    api.path_dataset("set", &source);
+    let keys = json!({ "access_key_id": MemoryS3::KEY, "secret_access_key": MemoryS3::KEY });
+    let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "keys" }, "stringData": keys });
+    api.apply(&secret.to_string()).unwrap();
+    let option = |key: &str| json!({ "name": key, "valueFrom": { "secretKeyRef": { "name": "keys", "key": key } } });
+    let keys = ["access_key_id", "secret_access_key"].map(option);
+    let export = |name: &str| {
+        let options = json!({ "endpoint": store.endpoint(), "region": MemoryS3::REGION });
+        let outside = json!({ "uri": format!("s3://out/{name}"), "options": options, "encryptOptions": keys });
+        let operation = json!({
+            "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataMigrate", "metadata": { "name": name },
+            "spec": { "from": { "dataset": { "name": "set" } }, "to": { "externalStorage": outside } },
+        });
+        api.apply(&operation.to_string()).unwrap();
+    };
+
+    export("empty");
+    api.complete("empty");
+    assert_eq!(store.get_object("out", "empty/ours").unwrap(), "ours");
+    let homes = api.get("dataset", "set").unwrap()["status"]["homes"].clone();
+    assert!(homes.as_array().is_none_or(Vec::is_empty), "{homes}");
+
+    store.put_object("out", "taken/theirs", b"theirs");
+    export("taken");
+    assert_eq!(api.ended("taken").0, "Failed");
+    assert_eq!(store.get_object("out", "taken/ours"), None);
+
+    export("shared");
+    wait_for(DEADLINE, "the first write", || has_begun.load(Ordering::Relaxed).then_some(()).ok_or("none yet"));
+    store.put_object("out", "shared/theirs", b"theirs");
+    is_open.store(true, Ordering::Relaxed);
+    assert_eq!(api.ended("shared").0, "Failed");
+    // The deletion waits for any cleanup.
+    api.kubectl(&["delete", "datamigrate", "taken", "shared"]).unwrap();
+    for key in ["taken/theirs", "shared/theirs"] {
+        assert_eq!(store.get_object("out", key).expect(key), "theirs");
+    }
 }
 
 // Promise: migrations/import

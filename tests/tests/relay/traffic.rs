@@ -94,6 +94,13 @@ fn text_is_compressed_and_noise_does_not_grow() {
         assert!((1..most).contains(&bytes), "{name} took {bytes} bytes");
         ends.assert_copied();
     }
+
+    // Numbers of two bytes with one exponent shrink to 50% if their bytes are grouped, and otherwise to 62%.
+    let weights: Vec<u8> = tree::bytes(4, 4_000_000).into_iter().flat_map(|mantissa| [mantissa, 0x3c]).collect();
+    fs::write(ends.source.join("weights"), weights).unwrap();
+    let bytes = ends.bytes_of("sync d --to there --wait");
+    assert!((4_000_000..4_700_000).contains(&bytes), "the weights took {bytes} bytes");
+    ends.assert_copied();
 }
 
 // Promise: migrations/relay-chunks

@@ -193,6 +193,17 @@ fn planned_migration_waits_for_its_link_window() {
     assert!(step(&world.inputs(None, None)).assignment.is_some());
 }
 
+// Promise: migrations/streams
+#[test]
+fn the_number_of_streams_is_left_to_the_agent_unless_it_is_given() {
+    // An agent adapts the number if the work has none.
+    for (parallelism, streams) in [(None, 0), (Some(3), 3)] {
+        let mut world = world();
+        world.operation.spec.parallelism = parallelism;
+        assert_eq!(world.started().1.streams, streams);
+    }
+}
+
 // Promise: migrations/export
 #[test]
 fn export_does_not_create_a_home() {

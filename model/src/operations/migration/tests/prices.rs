@@ -143,6 +143,21 @@ fn a_second_operation_waits_only_for_a_copy_that_will_be_cheaper() {
     }
 }
 
+// Promise: routes/through-suggested
+#[test]
+fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
+    for (price, expected) in [(0.09, true), (0.0, false)] {
+        let mut world = clouds("aws");
+        world.link("aws", json!({ "from": "cloud:aws", "to": "*", "egressPricePerGB": price }));
+        for cluster in world.clusters.values_mut() {
+            let status = cluster.status.as_mut().unwrap();
+            (status.address, status.features) = ("agent:7462".into(), crate::protocol::features::supported());
+        }
+        (world.operation.spec.mode, world.operation.spec.common.dry_run) = (MigrateMode::Sync, true);
+        assert_eq!(world.started().1.pass.unwrap().samples, expected, "{price}");
+    }
+}
+
 // Promise: routes/through
 #[test]
 fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
