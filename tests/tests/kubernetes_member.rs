@@ -175,6 +175,8 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
 }
 
 // Promise: kubernetes/pinned-volume
+// Promise: processes/one-version
+// Promise: processes/unpinned
 #[test]
 fn dataset_placed_by_the_hub_is_readable_by_pods() {
     let member = Member::start();
@@ -615,6 +617,7 @@ fn new_pods_run_where_their_data_is() {
     });
 }
 
+// Promise: kubernetes/operations
 // Promise: kubernetes/replicas
 #[test]
 fn runtime_replicas_set_the_number_of_caching_nodes() {

@@ -33,6 +33,7 @@ const MIRROR_BYTES: usize = 24 << 20;
 
 // Promise: kubernetes/agent-replacement
 // Promise: kubernetes/agent-upgrade
+// Promise: kubernetes/secrets
 // Promise: kubernetes/sub-path
 // Promise: kubernetes/uninstall
 // Promise: writable-mounts/agent-crash

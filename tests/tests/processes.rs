@@ -65,7 +65,9 @@ fn begin(api: &Api, name: &str, more: &[&str], script: &str) {
 // Promise: processes/isolation
 // Promise: processes/location
 // Promise: processes/logs
+// Promise: processes/retries
 // Promise: processes/timeout
+// Promise: scheduling/cancel
 // Promise: scheduling/pause-process
 #[test]
 fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {

@@ -107,6 +107,7 @@ fn schedule_runs_exactly_once_when_leaders_are_killed_at_due_time() {
     });
 }
 
+// Promise: scheduling/concurrency-policy
 #[test]
 fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     let up = Up::start(1, &["m"]);

@@ -52,9 +52,11 @@ fn chosen_steps() -> Vec<Step> {
 // Promise: kubernetes/claim-consent
 // Promise: kubernetes/claim-restarts
 // Promise: kubernetes/claim-targets
+// Promise: kubernetes/detached-sources
 // Promise: kubernetes/exporter-as-root
 // Promise: kubernetes/exporter-gives-way
 // Promise: kubernetes/operations-wait
+// Promise: kubernetes/pvc-sources
 // Promise: kubernetes/secrets
 #[test]
 fn a_teams_datasets_in_one_cluster_are_usable_in_the_other() {

@@ -144,6 +144,7 @@ fn remove(federation: &mut Federation) -> String {
     String::from_utf8(removed.stderr).unwrap()
 }
 
+// Promise: kubernetes/registration
 // Promise: kubernetes/same-dataset
 // Promise: kubernetes/source-of-truth
 #[test]

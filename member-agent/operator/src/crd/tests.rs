@@ -246,6 +246,7 @@ fn defaults_match_fluid() {
     assert_eq!(found.iter().map(String::as_str).collect::<Vec<_>>(), expected);
 }
 
+// Promise: kubernetes/fluid-kinds
 #[test]
 fn the_files_are_up_to_date() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/crds");

@@ -613,6 +613,7 @@ fn registering_cluster_scans_and_caches_only_with_a_runtime() {
     }
 }
 
+// Promise: kubernetes/replicas
 #[test]
 fn node_constraints_apply_only_with_replicas_or_affinity() {
     let required = NodeSelector(serde_json::from_str(r#"{ "nodeSelectorTerms": [] }"#).unwrap());

@@ -86,6 +86,7 @@ impl TestRng {
     }
 }
 
+// Promise: scheduling/cron-syntax
 // Promise: scheduling/exactly-once
 // Promise: scheduling/runs
 #[test]
