@@ -302,3 +302,22 @@ fn a_removed_cluster_serves_no_more_reads() {
     api.kubectl(&["delete", "cluster", "a", "--wait=false"]).unwrap();
     until_status(&s3, "d/file", 403);
 }
+
+// Promise: kubernetes/host-paths
+#[test]
+fn an_agent_scans_no_source_outside_its_local_directory() {
+    let mut federation = Federation::start(1, &[]);
+    let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
+    write(&folder, "allowed/source/file", b"content");
+    write(&folder, "outside/file", b"secret");
+    federation.member_arguments = vec![format!("--local={}", folder.join("allowed").display())];
+    federation.add_member("a");
+    api.path_dataset("inside", &folder.join("allowed/source"));
+
+    let head = "apiVersion: data.fluid.io/v1alpha1, kind: Dataset, metadata: {name: outside}";
+    let uri = file_uri(&folder.join("outside"));
+    api.apply(&format!("{{{head}, spec: {{mounts: [{{mountPoint: '{uri}', path: /}}]}}}}")).unwrap();
+    let refused =
+        api.wait_until("dataset", "outside", "/status/conditions", |all| all.to_string().contains("is not below"));
+    assert!(refused["status"]["root"].is_null(), "{refused}");
+}

@@ -126,6 +126,38 @@ fn operation_ended_trigger_sees_a_run_that_is_not_the_newest() {
     api.wait_until("dataload", "listener", "/status/lastScheduleTime", Value::is_string);
 }
 
+// Promise: scheduling/cancel
+// Promise: scheduling/runs
+#[test]
+fn cancelling_stops_steps_and_runs_and_old_runs_are_deleted() {
+    let up = Up::start(1, &["m"]);
+    let api = &up.api;
+    tree::make(&up.folder().join("source"), 42, 1, 10);
+    // Nothing caches it, so each load waits until it is cancelled.
+    api.path_dataset("tree", &up.folder().join("source"));
+
+    let step = "{name: load, kind: DataLoad, spec: {dataset: {name: tree}}}";
+    let head = "apiVersion: fluvial.io/v1alpha1, kind: DataFlow, metadata: {name: flow}";
+    api.apply(&format!("{{{head}, spec: {{steps: [{step}]}}}}")).unwrap();
+    api.wait_until("dataload", "flow-load", "/metadata/uid", Value::is_string);
+    api.fluvial(&["op", "cancel", "flow"]).unwrap();
+    for (kind, name) in [("dataload", "flow-load"), ("dataflow", "flow")] {
+        api.wait_until(kind, name, "/status/phase", |phase| phase == "Cancelled");
+    }
+
+    let head = "apiVersion: data.fluid.io/v1alpha1, kind: DataLoad, metadata: {name: often}";
+    let often = "policy: Cron, schedule: '* * * * * *', trigger: {concurrencyPolicy: Replace, historyLimit: 1}";
+    api.apply(&format!("{{{head}, spec: {{dataset: {{name: tree}}, {often}}}}}")).unwrap();
+    let (first, _) =
+        wait_for(DEADLINE, "a run", || runs(&api.read(LOADS)?, "often").pop().ok_or_else(|| "none".to_owned()));
+    wait_for(DEADLINE, "that run to be deleted", || api.get("dataload", &first).map_or(Ok(()), Err));
+    api.fluvial(&["op", "cancel", "often"]).unwrap();
+    wait_for(DEADLINE, "one cancelled run to be left", || match &runs(&api.read(LOADS)?, "often")[..] {
+        [(_, phase)] if phase == "Cancelled" => Ok(()),
+        left => Err(format!("{left:?}")),
+    });
+}
+
 // Promise: scheduling/cron-syntax
 #[test]
 fn operation_ended_trigger_runs_once_per_completion_until_stopped() {

@@ -79,6 +79,31 @@ async fn a_new_kind_of_operation_is_one_handler_and_one_registration() {
     assert!(get("hourly").await.operation_status().unwrap().runs.as_ref().unwrap().next_schedule_time.is_some());
 }
 
+// Promise: scheduling/priority
+#[tokio::test]
+async fn a_free_slot_goes_to_the_oldest_operation_among_equals() {
+    let directory = tempfile::tempdir().unwrap();
+    let context = context_in(directory.path()).await;
+    let objects = context.objects.clone();
+    let write = async |op| objects.txn(Txn { ops: vec![op], ..Txn::default() }).await.unwrap();
+    let put = async |probe: DataProbe| write(Op::Put { key: probe.key(), value: probe.to_bytes().unwrap() }).await;
+    let cluster = Cluster::new("", "a", ClusterSpec { max_operations: Some(1), ..ClusterSpec::default() });
+    write(Op::Put { key: cluster.key(), value: cluster.to_bytes().unwrap() }).await;
+    put(probe("running", json!({}))).await;
+    run_controller(&context).await;
+
+    // The oldest is neither the first nor the last by name.
+    for (name, age) in [("a", 20), ("b", 40), ("c", 0)] {
+        let mut waiting = probe(name, json!({}));
+        waiting.0.metadata.creation_timestamp = Some(context.clock.now() - jiff::SignedDuration::from_secs(age));
+        put(waiting).await;
+    }
+    run_controller(&context).await;
+    write(Op::Delete { key: probe("running", json!({})).key() }).await;
+    let informer = run_controller(&context).await;
+    assert_eq!(["a", "b", "c"].map(|name| informer.work_of(name).count()), [0, 1, 0]);
+}
+
 // Promise: scheduling/no-preemption
 #[tokio::test]
 async fn neither_a_lower_limit_nor_a_higher_priority_stops_a_running_operation() {
