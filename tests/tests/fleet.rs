@@ -56,6 +56,7 @@ fn wider_placement_waits_for_its_own_paths() {
 }
 
 // Promise: clusters/failover
+// Promise: clusters/liveness
 #[test]
 fn placement_fails_over_permanently_and_leaves_the_silent_cluster_alone() {
     let mut federation = Federation::start(3, &["a", "b"]);

@@ -30,6 +30,7 @@ fn restart_agent(federation: &mut Federation) {
 }
 
 // Promise: mounts/guard
+// Promise: writable-mounts/access-modes
 #[test]
 fn no_write_lands_in_the_directory_under_a_mount() {
     let (mut federation, mount) = mounted("ReadWriteMany");

@@ -48,6 +48,7 @@ fn cached_files_are_opened_without_the_agent_and_counted() {
     mount.end(&federation.api);
 }
 
+// Promise: mounts/process-crash
 #[test]
 fn located_files_survive_eviction_a_new_version_and_a_takeover() {
     let (federation, mount) = mount_cached_files();

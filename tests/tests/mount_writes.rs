@@ -368,6 +368,7 @@ fn killed_mount_process_leaves_no_partial_objects() {
 
 // Promise: writable-mounts/agent-crash
 // Promise: writable-mounts/atomic-upload
+// Promise: writable-mounts/staging-limit
 #[test]
 fn writers_survive_an_agent_kill_and_staging_is_bounded() {
     let minio = Minio::start();
@@ -459,6 +460,8 @@ fn mount_that_cannot_start_backs_off_and_recovers() {
     mount.end(api);
 }
 
+// Promise: writable-mounts/access-modes
+// Promise: writable-mounts/single-writer
 // Promise: writable-mounts/writable-sources
 #[test]
 fn rejected_writable_mount_suggests_a_fix() {

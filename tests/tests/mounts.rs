@@ -86,6 +86,7 @@ impl Readers {
     }
 }
 
+// Promise: mounts/read-only
 // Promise: mounts/unmount
 #[test]
 fn mount_matches_its_source_and_unmount_cleans_up() {

@@ -63,6 +63,7 @@ fn assert_first_version(mount: &Mounted) {
 
 // Promise: mounts/pinned
 // Promise: mounts/pinned-reads
+// Promise: mounts/pinned-refusals
 #[test]
 fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
     let mut fleet = Federation::start(1, &["a"]);
@@ -105,6 +106,7 @@ fn without_a_copy_a_pinned_mount_reads_cached_and_unchanged_files_only() {
     following.end(api);
 }
 
+// Promise: clusters/placed-version
 // Promise: mounts/shared-cache
 #[test]
 fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
@@ -180,6 +182,7 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
     }
 }
 
+// Promise: clusters/job-ranking
 // Promise: clusters/links
 // Promise: clusters/on-demand
 #[test]

@@ -25,6 +25,7 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
+// Promise: clusters/reasons
 #[test]
 fn names_labels_count_and_spread_are_respected() {
     let all = three();

@@ -101,6 +101,7 @@ fn a_cache_serves_only_while_its_relay_works_and_keeps_its_assignment_meanwhile(
 }
 
 // Promise: clusters/probed-stores
+// Promise: clusters/relays-only-read
 #[test]
 fn a_store_is_relayed_only_if_one_cluster_fails_to_read_it_and_the_other_does_not() {
     let mut world = World::apart("s3://bucket/d", &["a", "b"]);
@@ -146,6 +147,7 @@ fn a_cluster_that_reads_a_copy_writes_only_to_a_bucket_that_it_reaches() {
     assert_eq!(world.cache_in("b").unwrap().write_targets, []);
 }
 
+// Promise: clusters/cache-to-cache
 #[test]
 fn a_complete_cache_stands_in_for_an_absent_source_until_the_reader_is_complete() {
     let mut world = World::apart("pvc://claim", &["a", "b", "c"]);
