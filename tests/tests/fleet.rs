@@ -30,6 +30,21 @@ fn state_since(api: &Api, cluster: &str) -> Value {
     api.get("cluster", cluster).unwrap()["status"]["stateSince"].clone()
 }
 
+// Promise: clusters/reasons
+#[test]
+fn placement_status_explains_chosen_and_rejected_clusters() {
+    let federation = Federation::start(1, &["a", "b"]);
+    let (api, source) = (&federation.api, federation.folder().join("source"));
+    fs::create_dir_all(&source).unwrap();
+    fs::write(source.join("file"), "content").unwrap();
+    api.path_dataset("set", &source);
+    api.apply(&placement(&json!({ "datasets": { "names": ["set"] }, "clusters": { "names": ["a"] } }))).unwrap();
+    api.wait_until("placement", "here", "/status/reasons", |reasons| {
+        reasons["a"].as_str().is_some_and(|reason| reason.starts_with("chosen"))
+            && reasons["b"] == "not chosen: it is not among the named clusters"
+    });
+}
+
 // Promise: clusters/placed-paths
 #[test]
 fn wider_placement_waits_for_its_own_paths() {

@@ -112,6 +112,9 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
     writable_dataset(&federation.api, HomeKind::Bucket, "ReadWriteMany", federation.folder(), Some(&minio));
     let mounts = [("read", "ro"), ("set", "rw")]
         .map(|(dataset, at)| Mounted::new(&federation.api, dataset, federation.folder().join(at)));
+    // Python runs its handler only once the call has been interrupted. The handler then raises the signal again.
+    let handles_sigterm = "exec python3 -I -c 'from signal import *; \
+        signal(SIGTERM, lambda *_: (signal(SIGTERM, SIG_DFL), raise_signal(SIGTERM))); open(\"ro/unopened\")'";
     // Each case is a shell setup command, run before the fault, and the call that then hangs.
     let cases = [
         (":", "exec cat ro/unopened", Signal::SIGKILL),
@@ -119,6 +122,7 @@ fn killed_readers_and_writers_exit_while_agent_and_store_are_down() {
         ("exec 3<ro/large; [ -t 3 ]", "exec dd iflag=direct bs=1M skip=19 <&3", Signal::SIGKILL),
         // `dd` handles SIGINT: after EINTR it prints its totals and raises the signal again.
         (":", "exec env --default-signal=INT dd if=ro/unopened", Signal::SIGINT),
+        (":", handles_sigterm, Signal::SIGTERM),
         (":", "exec stat rw/first", Signal::SIGKILL),
         (":", "exec ls rw", Signal::SIGKILL),
         ("exec >rw/closed; echo new; [ -t 1 ]", "exec >&-", Signal::SIGKILL),

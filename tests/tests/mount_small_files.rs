@@ -48,6 +48,24 @@ fn cached_files_are_opened_without_the_agent_and_counted() {
     mount.end(&federation.api);
 }
 
+// Promise: mounts/background-check
+#[test]
+fn cached_files_that_were_written_to_are_fetched_again_when_they_are_opened() {
+    let (federation, mount) = mount_cached_files();
+    let mut overwritten = 0;
+    for directory in fs::read_dir(federation.member_dir("a").join("cache/objects")).unwrap().flatten() {
+        for file in fs::read_dir(directory.path()).unwrap().flatten() {
+            fs::write(file.path(), [0; BYTES]).unwrap();
+            overwritten += 1;
+        }
+    }
+    assert_eq!(overwritten, FILES);
+
+    // The first file is left out, because the mount may not have seen its close yet.
+    (1..FILES).for_each(|number| read(&mount, number));
+    mount.end(&federation.api);
+}
+
 // Promise: mounts/process-crash
 #[test]
 fn located_files_survive_eviction_a_new_version_and_a_takeover() {

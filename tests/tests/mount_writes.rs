@@ -143,7 +143,8 @@ fn everything_that_is_written_is_at_the_home(kind: HomeKind) {
     });
     assert_eq!(tree::difference(&mount.directory, &reader.directory), "");
     assert_eq!(errno(fs::write(reader.directory.join("x"), "x")), 30);
-    assert_eq!(reader.directory.join("first").metadata().unwrap().modified().unwrap(), then);
+    let scanned = reader.directory.join("first").metadata().unwrap();
+    assert_eq!((scanned.mode() & 0o7777, scanned.modified().unwrap()), (0o751, then));
     let modes = api.query("select mode from mounts order by mode").unwrap();
     assert_eq!(modes[1]["mode"], "read-write", "{modes}");
     reader.end(api);
@@ -585,6 +586,21 @@ fn a_rename_in_a_folder_moves_the_file_itself_and_takes_only_utf_8_names() {
     let invalid = mount.directory.join(OsStr::from_bytes(b"\xff"));
     assert_eq!(errno(fs::rename(mount.directory.join("second"), &invalid)), libc::EILSEQ);
     assert_eq!(errno(File::create(&invalid)), libc::EILSEQ);
+    mount.end(&up.api);
+}
+
+// Promise: writable-mounts/symlink-escape
+#[test]
+fn an_absolute_link_is_stored_as_a_relative_one_and_cannot_be_moved_to_point_out() {
+    let up = Up::start(1, &["a"]);
+    writable_dataset(&up.api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
+    let mount = Mounted::new(&up.api, "set", up.folder().join("mount"));
+    let at = |path: &str| mount.directory.join(path);
+    fs::create_dir(at("run")).unwrap();
+    symlink(at("first"), at("run/link")).unwrap();
+
+    assert_eq!(errno(fs::rename(at("run/link"), at("link"))), libc::EPERM);
+    assert_eq!(fs::read_link(up.folder().join("home/run/link")).unwrap(), Path::new("../first"));
     mount.end(&up.api);
 }
 

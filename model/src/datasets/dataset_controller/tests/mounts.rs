@@ -132,8 +132,10 @@ fn status_says_why_a_mount_is_read_only() {
     assert!(reason(&world).starts_with("the dataset's access mode is ReadOnlyMany; writing needs"));
     writable(&mut world, "ReadWriteMny");
     assert!(reason(&world).starts_with("the dataset's access mode is ReadWriteMny; writing needs"));
-    writable(&mut world, "ReadWriteMany");
-    assert_eq!(reason(&world), "");
+    for mode in ["ReadWriteOnce", "ReadWriteOncePod", "ReadWriteMany"] {
+        writable(&mut world, mode);
+        assert_eq!(reason(&world), "", "{mode}");
+    }
     world.dataset.spec.mounts[0].read_only = true;
     assert_eq!(reason(&world), "all of the dataset's sources set readOnly");
     world.mounts[0].spec.read_only = true;
