@@ -32,6 +32,28 @@ fn source_text(inputs: &Inputs<'_>, dataset: &Dataset) -> String {
     }
 }
 
+/// Why a command that used to write the copy of `owner` no longer can, if a cutover or a rollback is the cause. A cutover
+/// gives the dataset another source than the command's, whereas a rollback does not.
+fn explain_switch(inputs: &Inputs<'_>, owner: &Dataset, target: &Location, has_same_source: bool) -> Option<String> {
+    let uri = &target.end.uri;
+    let name = &owner.metadata.name;
+    if has_same_source {
+        owner.status.as_ref()?.rollback.as_ref()?;
+        let release = inputs.command(&format!("dataset rollback {name} --release"));
+        Some(format!(
+            "{uri} is a copy of dataset {name}, which is rolled back; to copy the source again, first run {release}"
+        ))
+    } else {
+        owner.cutover()?;
+        let source = source_text(inputs, owner);
+        let undo = inputs.command(&format!("cutover {name} --undo"));
+        Some(format!(
+            "{uri} belongs to dataset {name}, which reads from {source} since its cutover; give that as the source, \
+             choose another target, or return to the old source with {undo}"
+        ))
+    }
+}
+
 /// The copy at a target that the command goes on with, and the dataset that has it now.
 pub(super) fn copy_to_continue<'a>(
     inputs: &Inputs<'a>,
@@ -76,23 +98,9 @@ pub(super) fn copy_to_continue<'a>(
             format!("choose another target{}", moved.unwrap_or_default())
         }
     };
-    if owner.cutover().is_some() && differences.is_none() {
-        let undo = inputs.command(&format!("cutover {name} --undo"));
-        return Err(format!(
-            "{uri} belongs to dataset {name}, which reads from {what} since its cutover; give that as the source, choose \
-             another target, or return to the old source with {undo}"
-        )
-        .into());
-    }
-    if owner.status.as_ref().is_some_and(|status| status.rollback.is_some()) && differences.is_some() {
-        let release = inputs.command(&format!("dataset rollback {name} --release"));
-        return Err(format!(
-            "{uri} is a copy of dataset {name}, which is rolled back; to copy the source again, first run {release}"
-        )
-        .into());
-    }
     if !is_changeable(owner) {
-        return Err(format!("{uri} overlaps the copy of {what}; {instead}").into());
+        let explained = explain_switch(inputs, owner, target, differences.is_some());
+        return Err(explained.unwrap_or_else(|| format!("{uri} overlaps the copy of {what}; {instead}")).into());
     }
     if let Some(work) = other_work::on_copy(inputs, owner, home) {
         return Err(work.refuse(inputs, &format!("keeps {uri} a copy of {what}"), &instead));
