@@ -296,6 +296,7 @@ mod tests {
         }
     }
 
+    // Promise: kubernetes/replicas
     #[test]
     fn exclusive_nodes_do_not_depend_on_the_order_of_reconnecting() {
         let reserved = |order: [&str; 3], is_settled| {
@@ -314,6 +315,7 @@ mod tests {
         assert_eq!(orders.map(|order| reserved(order, true)), ["a", "c"], "later, a new node takes nothing away");
     }
 
+    // Promise: kubernetes/replicas
     #[test]
     fn node_list_carries_placement_constraints() {
         let workers = Workers::new("a", watch::Sender::default().subscribe());
