@@ -128,6 +128,23 @@ mod tests {
         }
     }
 
+    // Promise: datasets/filters-read-only
+    #[test]
+    fn native_cache_serves_a_dataset_with_patterns() {
+        let enabled = EnabledEngines { names: ["alluxio".to_owned()].into(), ..EnabledEngines::default() };
+        let choose = |mount: Mount| {
+            let dataset = Dataset::new("team", "set", DatasetSpec { mounts: vec![mount], ..DatasetSpec::default() });
+            Choice::new(&dataset, Runtime::new("AlluxioRuntime", "set", &json!({})), &enabled)
+        };
+        let whole = Mount { mount_point: "local:///data".into(), ..Mount::default() };
+        assert!(matches!(choose(whole.clone()), Choice::External(_)));
+        let included = Mount { include: vec!["*.jpg".into()], ..whole.clone() };
+        let excluded = Mount { exclude: vec!["*.tmp".into()], ..whole };
+        for choice in [included, excluded].map(choose) {
+            assert!(matches!(&choice, Choice::Fallback(why) if why.contains("does not apply")), "{choice:?}");
+        }
+    }
+
     #[test]
     fn condition_names_who_serves_and_the_fields_without_effect() {
         let names = ["alluxio", "vineyard"].map(str::to_owned).into();

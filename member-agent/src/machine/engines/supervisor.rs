@@ -360,3 +360,38 @@ impl<'a> Supervisor<'a> {
         engines::log::redact(text, self.secrets.values().map(String::as_str))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use fluvial_model::engines::Topology;
+    use fluvial_model::protocol::desired::DatasetKey;
+
+    use super::*;
+    use crate::machine::engines::Config;
+
+    // Promise: security/secrets-on-disk
+    #[tokio::test]
+    async fn reconciling_erases_the_secrets_that_the_assignment_no_longer_has() {
+        let folder = tempfile::tempdir().unwrap();
+        let engines = Engines::new(folder.path(), Config { launcher: Launcher::Pods, ..Config::default() });
+        // The node is not a worker and has no readers, so nothing is started or probed.
+        let work = EngineWork {
+            dataset: DatasetKey { uid: "uid".into(), ..DatasetKey::default() },
+            engine: "alluxio".into(),
+            topology: Some(Topology::default()),
+            ..EngineWork::default()
+        };
+        let secrets = BTreeMap::from([("id".to_owned(), "new".to_owned())]);
+        let mut supervisor = Supervisor::new(&engines, "node", &work, &secrets, None).unwrap();
+        let files = ["old", "new"].map(|value| {
+            let secret = supervisor.directory.0.join("secrets").join(value);
+            fs::create_dir(&secret).unwrap();
+            fs::write(secret.join("key"), value).unwrap();
+            secret.join("key")
+        });
+        supervisor.reconcile().await;
+        assert_eq!(files.map(|file| file.exists()), [false, true]);
+    }
+}
