@@ -391,7 +391,7 @@ mod tests {
             fs::write(secret.join("key"), value).unwrap();
             secret.join("key")
         });
-        supervisor.reconcile().await;
+        Box::pin(supervisor.reconcile()).await;
         assert_eq!(files.map(|file| file.exists()), [false, true]);
     }
 }
