@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 /// A session that only sends heartbeats, and what its first sync brought.
-struct Session {
+pub(crate) struct Session {
     assigned: Vec<String>,
     kept: Vec<String>,
     /// Epoch and cursor.
@@ -33,7 +33,7 @@ struct Session {
     _heartbeats: tokio::task::JoinSet<()>,
 }
 
-async fn session(channel: &Channel, instance: &str, features: Vec<String>, (mut epoch, cursor): (u64, u64)) -> Session {
+async fn session(channel: &Channel, instance: &str, features: Vec<String>, position: (u64, u64)) -> Session {
     let report = AgentReport {
         platform: "host".into(),
         version: "0.0.1".into(),
@@ -41,6 +41,11 @@ async fn session(channel: &Channel, instance: &str, features: Vec<String>, (mut 
         features,
         ..AgentReport::default()
     };
+    session_reporting(channel, &report, position).await
+}
+
+pub(crate) async fn session_reporting(channel: &Channel, report: &AgentReport, position: (u64, u64)) -> Session {
+    let (mut epoch, cursor) = position;
     let hello = v1::Hello { epoch, cursor, agent_report: report.to_json().unwrap().into(), ..Default::default() };
     let ((out, queue), mut heartbeats) = (mpsc::channel(8), tokio::task::JoinSet::new());
     heartbeats.spawn(async move {
@@ -69,6 +74,20 @@ async fn session(channel: &Channel, instance: &str, features: Vec<String>, (mut 
             _ => {}
         }
     }
+}
+
+/// A channel to the agent of the cluster `a`, with the certificate of its node `name`.
+pub(crate) fn channel_of_node(federation: &Federation, name: &str) -> Channel {
+    let (api, key) = (&federation.api, KeyPair::generate().unwrap());
+    let authority = DataDirectory::new(federation.hub_dir(1).as_path()).authority().unwrap();
+    let node = Identity::Node { cluster: "a".into(), name: name.into() };
+    let leaf = authority.issue_for_key(&key, &node, &[], jiff::Timestamp::now(), Duration::from_secs(86_400)).unwrap();
+    let bundle = Bundle::new(&leaf.cert_pem, &key, &authority.cert_pem()).unwrap();
+    let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).unwrap());
+    let dialler =
+        Dialler::new(credentials, authority.trust_domain().clone(), Denials::open(federation.folder()).unwrap());
+    let address = api.get("cluster", "a").unwrap()["status"]["address"].clone();
+    dialler.channel(address.as_str().unwrap(), &Identity::Cluster { name: "a".into() }).unwrap()
 }
 
 #[track_caller]
@@ -152,16 +171,7 @@ async fn work_waits_for_the_upgrade_of_a_downgraded_agent_and_can_be_cancelled()
 #[tokio::test(flavor = "multi_thread")]
 async fn work_is_not_passed_on_to_an_old_node() {
     let federation = fleet();
-    let (api, key) = (&federation.api, KeyPair::generate().unwrap());
-    let authority = DataDirectory::new(federation.hub_dir(1).as_path()).authority().unwrap();
-    let node = Identity::Node { cluster: "a".into(), name: "n".into() };
-    let leaf = authority.issue_for_key(&key, &node, &[], jiff::Timestamp::now(), Duration::from_secs(86_400)).unwrap();
-    let bundle = Bundle::new(&leaf.cert_pem, &key, &authority.cert_pem()).unwrap();
-    let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).unwrap());
-    let dialler =
-        Dialler::new(credentials, authority.trust_domain().clone(), Denials::open(federation.folder()).unwrap());
-    let address = api.get("cluster", "a").unwrap()["status"]["address"].clone();
-    let agent = dialler.channel(address.as_str().unwrap(), &Identity::Cluster { name: "a".into() }).unwrap();
+    let (api, agent) = (&federation.api, channel_of_node(&federation, "n"));
 
     let old = session(&agent, "node", Vec::new(), (0, 0)).await;
     assert_eq!((old.assigned.len(), old.kept.len()), (0, 1));

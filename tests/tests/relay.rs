@@ -11,11 +11,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
+use fluvial_certs::listen::splice;
+use fluvial_certs::tls::ALPN_SPLICE;
 use fluvial_tests::federation::{DEADLINE, Federation, Up};
+use fluvial_tests::members::CertificateIssuer;
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::tree;
-use fluvial_tests::wait::wait_for;
+use fluvial_tests::wait::{wait_for, wait_for_async};
 
 /// The directory of a `file://` home.
 fn folder(uri: &str) -> PathBuf {
@@ -127,6 +131,22 @@ fn unreachable_source_agent_dials_out_and_cancel_cleans_up() {
     api.begin_migration("second", "tree", "there");
     api.complete("second");
     same(&federation, &source);
+}
+
+// Promise: routes/switch
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hub_whose_relay_is_off_refuses_an_agent_that_asks_for_one() {
+    let federation = Federation::start_with(1, &["a"], &["--relay-limit=off"]);
+    let mut tls = Arc::unwrap_or_clone(CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap().tls("a").unwrap());
+    tls.alpn_protocols = vec![ALPN_SPLICE.to_vec()];
+    let (address, tls) = (federation.urls[0].trim_start_matches("https://"), Arc::new(tls));
+    // A hub that is still starting refuses for another reason.
+    wait_for_async(DEADLINE, "the hub's refusal", async || {
+        let hub = Box::pin(fluvial_hub::peers::dial(address, tls.clone())).await.unwrap();
+        let refusal = Box::pin(splice::request(hub, &[])).await.err().map(|error| error.to_string());
+        if refusal.as_ref().is_some_and(|why| why.contains("--relay-limit is off")) { Ok(()) } else { Err(refusal) }
+    })
+    .await;
 }
 
 // Promise: routes/switch

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
+use fluvial_model::protocol::features;
+use fluvial_model::protocol::report::AgentReport;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
 use fluvial_tests::mount::signal;
@@ -15,6 +17,8 @@ use fluvial_tests::wait::wait_for;
 use http::request::Parts;
 use nix::sys::signal::Signal;
 use serde_json::json;
+
+use crate::old_agents::{channel_of_node, session_reporting};
 
 /// The cluster, and the machine of its agent.
 const AGENT: &str = "a";
@@ -302,6 +306,33 @@ fn parallelism_bounds_all_nodes_together_and_pausing_stops_them() {
     bed.allow(&["n1"], ALL);
     bed.until_logged("member-a", &["has ended its part in a copy", "n1"]);
     bed.run("op resume copy");
+    bed.federation.api.complete("copy");
+    bed.assert_mirrored();
+}
+
+// Promise: migrations/left-out
+#[test]
+fn a_node_is_left_out_if_it_is_old_does_not_listen_or_means_another_store() {
+    // A smaller copy would not be spread over nodes.
+    let bed = Bed::start(&[], [MEDIUM; 260].into_iter());
+    let all = features::supported;
+    let older = all().into_iter().filter(|feature| feature != features::SHARED_COPIES).collect();
+    // The stores have loopback addresses. `elsewhere` is not one, and has no port, so it can never be dialled.
+    let nodes = [
+        ("outdated", older, "", "lacks support for shared-copies"),
+        ("unlistening", all(), "", "does not listen"),
+        ("distant", all(), "elsewhere", "is at a loopback address"),
+    ];
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _sessions = nodes.clone().map(|(name, features, address, _)| {
+        let report = AgentReport { instance: name.into(), features, address: address.into(), ..AgentReport::default() };
+        runtime.block_on(async { session_reporting(&channel_of_node(&bed.federation, name), &report, (0, 0)).await })
+    });
+    bed.run("sync set --to far --name copy");
+    for (name, _, _, why) in nodes {
+        bed.until_logged("member-a", &["a node is left out of a copy", name, why]);
+    }
+    bed.allow(&[AGENT], ALL);
     bed.federation.api.complete("copy");
     bed.assert_mirrored();
 }

@@ -376,6 +376,21 @@ mod tests {
         put(3, "b").await.unwrap();
     }
 
+    // Promise: hubs/manifest-limit
+    #[tokio::test]
+    async fn the_limit_of_a_namespace_is_half_of_the_disk() {
+        const GIB: usize = 1 << 30;
+        let directory = tempfile::tempdir().unwrap();
+        let blocks = Blocks::open(directory.path()).unwrap();
+        let half = fluvial_diagnostics::machine::disk(directory.path()).await.unwrap().size_bytes / 2;
+        // The clones share pages that are never written, so they take no memory. SQLite refuses a value of this size,
+        // so the test cannot fill the disk even if the limit is missing.
+        let too_many = vec![Bytes::from(vec![0_u8; GIB]); usize::try_from(half).unwrap() / GIB + 1];
+        let refusal = blocks.put(too_many, "a".into()).await.unwrap_err();
+        assert!(matches!(refusal, BlockError::OverLimit { limit, .. } if limit == half), "{refusal}");
+        blocks.put(vec![Bytes::from_static(b"small")], "a".into()).await.unwrap();
+    }
+
     // Promise: hubs/manifest-repair
     #[tokio::test]
     async fn a_damaged_block_is_missing_and_can_be_put_again() {

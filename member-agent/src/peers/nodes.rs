@@ -584,4 +584,27 @@ mod tests {
         assert_eq!(phase(&idle, &[&own, &a], 2), LoadPhase::Loading);
         assert_eq!(phase(&idle, &[], 2), LoadPhase::Loading, "nobody is there");
     }
+
+    // Promise: clusters/cache-status
+    #[test]
+    fn cache_is_ready_when_all_nodes_are_and_has_the_size_of_the_fullest() {
+        use CachePhase::{Filling, Ready};
+        let cache =
+            |(phase, cached_bytes)| CacheReport { phase, cached_bytes, root: "r".into(), ..CacheReport::default() };
+        for (own, [a, b], expected) in [
+            ((Ready, 10), [(Ready, 30), (Ready, 20)], (Ready, 30)),
+            ((Ready, 10), [(Filling, 5), (Ready, 20)], (Filling, 20)),
+            ((Ready, 40), [(Ready, 30), (Filling, 5)], (Filling, 40)),
+            ((Filling, 5), [(Ready, 30), (Ready, 20)], (Filling, 30)),
+        ] {
+            let mut table = Table::default();
+            for (node, held) in [("a", a), ("b", b)] {
+                let stored = StoredReport { generation: 1, sequence: 0, report: Report::Cache(cache(held)) };
+                let reports = HashMap::from([("cache/1".to_owned(), stored)]);
+                table.nodes.insert(node.to_owned(), NodeState { session: 1, report: AgentReport::default(), reports });
+            }
+            let merged = table.merge_caches("cache/1", cache(own), true);
+            assert_eq!((merged.phase, merged.cached_bytes), expected, "{own:?}, {a:?}, {b:?}");
+        }
+    }
 }

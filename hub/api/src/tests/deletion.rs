@@ -5,6 +5,8 @@ use fluvial_hub_core::clock::SystemClock;
 use fluvial_hub_core::garbage::{Collected, collect_garbage};
 use fluvial_kinds::kinds::{UserToken, UserTokenSpec};
 use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::usage::{PREFIX, Usage, prefix_of};
+use fluvial_raft::ListRequest;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
@@ -262,4 +264,23 @@ async fn a_runtime_goes_with_its_dataset_unless_something_else_holds_it() {
         assert_eq!(hub.get(&format!("{DATASETS}/{name}")).await.code, 404, "{name}");
         assert_eq!(hub.get(&format!("{runtimes}/{name}")).await.code, code, "{name}");
     }
+}
+
+// Promise: clusters/deletion
+#[tokio::test]
+async fn the_usage_records_of_a_dataset_leave_the_store_with_it() {
+    let hub = Hub::start().await;
+    let store = &hub.state.objects.store;
+    let key = |name: &str, cluster: &str| prefix_of("default", name) + cluster;
+    for name in ["d", "d2"] {
+        let created = hub.post(DATASETS, &dataset(name)).await.ok(201);
+        let metadata = serde_json::from_value(created["metadata"].clone()).unwrap();
+        for cluster in ["a", "b"] {
+            store.txn(Txn::create(key(name, cluster), Usage::new(&metadata, cluster).to_bytes())).await.unwrap();
+        }
+    }
+    hub.delete(&format!("{DATASETS}/d")).await.ok(200);
+    let left = store.list(ListRequest { prefix: PREFIX.to_owned(), ..ListRequest::default() }).await.unwrap();
+    let keys: Vec<String> = left.items.into_iter().map(|record| record.key).collect();
+    assert_eq!(keys, [key("d2", "a"), key("d2", "b")]);
 }

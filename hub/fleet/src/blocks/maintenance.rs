@@ -191,7 +191,85 @@ async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use async_trait::async_trait;
+    use bytes::Bytes;
+    use fluvial_hub_core::vault::{DataKey, Vault};
+    use fluvial_model::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
+    use fluvial_raft::{Leadership, ListRequest, Listing, Store, Watch, WatchSource};
+
     use super::*;
+
+    /// A store with one key, whose only change is this event. A watch fails once it has delivered the event.
+    struct OneChange(Arc<Event>);
+
+    struct Replay(Option<Arc<Event>>);
+
+    #[async_trait]
+    impl WatchSource for Replay {
+        async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError> {
+            self.0.take().map(|event| vec![event]).ok_or_else(|| StoreError::unavailable("no more events"))
+        }
+        fn revision(&self) -> Revision {
+            Revision(2)
+        }
+    }
+
+    #[async_trait]
+    impl Store for OneChange {
+        async fn get(&self, _: &str, _: Consistency) -> Result<Option<KeyValue>, StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        async fn list(&self, _: ListRequest) -> Result<Listing, StoreError> {
+            let items = self.0.value.iter().cloned().collect();
+            Ok(Listing { items, revision: Revision(2), more: false, remaining: None })
+        }
+        async fn txn(&self, _: Txn) -> Result<TxnOutcome, StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        async fn watch(&self, _: &str, _: Revision) -> Result<Watch, StoreError> {
+            Ok(Watch::new(Box::new(Replay(Some(self.0.clone())))))
+        }
+        async fn compact(&self, _: Revision) -> Result<(), StoreError> {
+            Err(StoreError::unavailable("not asked"))
+        }
+        fn revision(&self) -> Revision {
+            Revision(2)
+        }
+        fn leadership(&self) -> tokio::sync::watch::Receiver<Leadership> {
+            tokio::sync::watch::channel(Leadership::default()).1
+        }
+    }
+
+    // Promise: datasets/manifest-replication
+    #[tokio::test(start_paused = true)]
+    async fn the_periodic_sweep_deletes_a_version_that_has_left_its_dataset() {
+        let directory = tempfile::tempdir().unwrap();
+        let blocks = Blocks::open(directory.path()).unwrap();
+        let contents = [Bytes::from_static(b"old"), Bytes::from_static(b"new")];
+        blocks.restore(&contents).unwrap();
+        let [old, new] = contents.map(|block| BlockHash::of(&block));
+        let key = Dataset::INFO.key("team", "set");
+        let naming = |block: BlockHash, revision| KeyValue {
+            key: key.clone(),
+            value: format!(r#"{{"root":"{}"}}"#, Root::from(block)).into_bytes(),
+            create_revision: Revision(1),
+            mod_revision: Revision(revision),
+        };
+        let (previous, value) = (Some(naming(old, 1)), Some(naming(new, 2)));
+        let store = Arc::new(OneChange(Arc::new(Event { revision: Revision(2), key, value, previous })));
+        let objects = Objects { store, vault: Arc::new(Vault::new(&DataKey::new([7; _]))) };
+        let dropped = Dropped::default();
+        follow(&objects, &Dataset::INFO.prefix(), None, &dropped).await.unwrap_err();
+
+        // Ages follow the wall clock, which the test cannot advance.
+        blocks.local.database.touch(&[old, new], SystemTime::now() - 3 * DROPPED_GRACE_PERIOD).unwrap();
+        *dropped.roots().get_mut(&old).unwrap() -= 2 * DROPPED_GRACE_PERIOD;
+        let sweeping = Box::pin(keep_sweeping(&blocks, &objects, &dropped));
+        tokio::time::timeout(FIRST_SWEEP_DELAY + 2 * MIN_PAUSE, sweeping).await.unwrap_err();
+        assert_eq!([old, new].map(|block| blocks.local.get(&block).unwrap().is_some()), [false, true]);
+    }
 
     #[test]
     fn every_root_in_a_value_is_found_and_nothing_else() {
