@@ -375,6 +375,7 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
     assert_eq!(all(), before);
 }
 
+// Promise: kubernetes/operations
 #[test]
 fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let cluster = Cluster::start();
@@ -429,6 +430,15 @@ fn hub_runs_migrations_and_backups_created_in_a_cluster() {
     let backup = object("DataBackup", "backup", json!({ "dataset": "set", "backupPath": "local:///backups" }));
     cluster.apply(&backup.to_string()).unwrap();
     assert!(ended("databackup", "backup", "Failed").contains("BackupRepository"));
+
+    // The hub's operation is deleted with the cluster's object, and the others stay.
+    let on_hub = || federation.api.kubectl(&["get", "datamigrates", "--output=name"]);
+    assert!(on_hub().unwrap().contains("copy"));
+    cluster.kubectl(&["delete", "datamigrate", "copy"]).unwrap();
+    wait_for(DEADLINE, "the hub's operation to be deleted", || {
+        let names = on_hub()?;
+        (!names.contains("copy") && names.contains("outside")).then_some(()).ok_or(names)
+    });
 }
 
 // Promise: kubernetes/late-crds
