@@ -66,6 +66,7 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
     source
 }
 
+// Promise: ownership/overlap
 // Promise: sync/max-delete
 // Promise: sync/path
 // Promise: sync/source-gone
@@ -105,6 +106,7 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
 
 // Promise: migrations/already-present
 // Promise: migrations/old-copies
+// Promise: migrations/source-first
 // Promise: sync/repair
 #[test]
 fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {

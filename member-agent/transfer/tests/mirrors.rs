@@ -185,6 +185,7 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     assert_eq!(scan(minio.location("source"), Some(second.root)).await.root, second.root);
 }
 
+// Promise: protection/attributes
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_follow_an_object_through_copies_renames_and_edits() {
     let (minio, azurite, bench) = (Minio::start(), Azurite::start(), Bench::new());

@@ -136,6 +136,7 @@ async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
     }
 }
 
+// Promise: protection/silent-changes
 // Promise: sync/later-digests
 // Promise: sync/missing-digests
 #[tokio::test(flavor = "multi_thread")]
