@@ -209,10 +209,21 @@ impl Minio {
     /// Creates a bucket or an object with further headers, such as those of Object Lock.
     #[track_caller]
     pub fn put_with(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) {
+        self.put_signed(path, &[], headers, body);
+    }
+
+    /// Replaces a setting of an object, such as `retention` or `legal-hold`, by an XML document.
+    #[track_caller]
+    pub fn put_setting(&self, path: &str, name: &str, document: &str) {
+        self.put_signed(path, &[(name, "")], &[], document.as_bytes());
+    }
+
+    #[track_caller]
+    fn put_signed(&self, path: &str, query: &[(&str, &str)], headers: &[(&str, &str)], body: &[u8]) {
         let md5 = STANDARD.encode(Md5::digest(body));
         let mut headers = [headers, &[("content-md5", &md5)]].concat();
         headers.sort_unstable();
-        let request = self.agent.put(self.signed_url(Method::Put, path, &[], &headers));
+        let request = self.agent.put(self.signed_url(Method::Put, path, query, &headers));
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         request.send(body).unwrap_or_else(|e| panic!("putting `{path}` failed: {e}"));
     }

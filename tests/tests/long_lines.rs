@@ -1,16 +1,22 @@
 //! Copies to a store at the end of a long line: their streams, requests and bottleneck.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
-use fluvial_tests::federation::Up;
+use fluvial_tests::federation::{DEADLINE, Up};
 use fluvial_tests::line::{Line, Shape};
 use fluvial_tests::memory_s3::{MemoryS3, Requests, Verdict};
+use fluvial_tests::wait::wait_for;
 
 /// A fleet with the dataset `d` of small local files, and the Storage `far`.
 fn far_store(files: usize) -> (Up, MemoryS3, Line) {
-    let (up, store) = (Up::start(1, &["a"]), MemoryS3::start());
+    far_store_of(MemoryS3::start(), files)
+}
+
+fn far_store_of(store: MemoryS3, files: usize) -> (Up, MemoryS3, Line) {
+    let up = Up::start(1, &["a"]);
     let (line, source) = (Line::start(&store.endpoint(), Shape::new(100, 400)), up.folder().join("source"));
     fs::create_dir(&source).unwrap();
     for number in 0..files {
@@ -40,6 +46,29 @@ fn parallelism_bounds_the_connections_and_a_change_costs_seven_requests() {
     // The claim is read and written, and the description is listed and written.
     assert_eq!(store.take_requests(), Requests { list: 3, get: 1, put: 3, ..Requests::default() });
     assert_eq!(store.get_object("bucket", "d/7").unwrap(), "changed");
+}
+
+// Promise: migrations/streams
+#[test]
+fn without_parallelism_a_far_store_gets_more_files_at_once() {
+    // A copy that keeps its 16 initial streams has at most 64 files in flight.
+    const FILES: usize = 80;
+    let uploads = Arc::new(Mutex::new(BTreeSet::new()));
+    let arrived = uploads.clone();
+    let store = MemoryS3::start_with_gate(move |request| {
+        let file = request.uri.path().strip_prefix("/bucket/d/").and_then(|name| name.parse::<usize>().ok());
+        let Some(file) = file.filter(|_| request.method == "PUT") else { return Verdict::Pass };
+        let mut arrived = arrived.lock().unwrap();
+        arrived.insert(file);
+        if arrived.len() < FILES { Verdict::Hold } else { Verdict::Pass }
+    });
+    let (up, _store, _line) = far_store_of(store, FILES);
+    up.api.fluvial(&["sync", "d", "--to=far", "--name=copy"]).unwrap();
+    wait_for(DEADLINE, "all uploads to be in flight", || {
+        let count = uploads.lock().unwrap().len();
+        if count == FILES { Ok(()) } else { Err(count) }
+    });
+    up.api.complete("copy");
 }
 
 // Promise: migrations/bottleneck

@@ -56,7 +56,16 @@ fn locks_and_classes_are_kept_once_the_copy_is_verified() {
         assert_eq!(shown(&new, &copied(name)), shown(&old, &format!("old/d/{name}")), "{name}");
     }
     assert_eq!(shown(&new, &copied("large"))[2..], ["ON", "REDUCED_REDUNDANCY"]);
+
+    // Locks that are stronger than those of the source stay as they are.
+    let longer =
+        "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2095-01-01T00:00:00Z</RetainUntilDate></Retention>";
+    new.put_setting(&copied("both"), "retention", longer);
+    new.put_setting(&copied("audit log"), "legal-hold", "<LegalHold><Status>ON</Status></LegalHold>");
     assert!(!run(api, copy, 0, "5 unchanged").contains(" locked,"));
+    let [until] = new.headers(&copied("both"), [UNTIL]);
+    assert!(until.starts_with("2095-01-01"), "{until}");
+    assert_eq!(new.headers(&copied("audit log"), [HOLD]), ["ON"]);
 
     old.put_with("old/d/free", &compliance, b"no longer free");
     let said = run(api, "cutover d --to locked --keep-locks", 0, "source and copy are equal");

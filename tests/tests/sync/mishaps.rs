@@ -197,7 +197,8 @@ fn copies_in_buckets_keep_the_attributes_of_objects() {
     let api = &up.api;
     ["source", "remote", "spare"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
     for name in ["a", "b", "c"] {
-        minio.put_object("source", name, name.as_bytes());
+        let described = [("content-type", "image/png"), ("x-amz-meta-origin", "camera")];
+        minio.put_with(&format!("source/{name}"), &described, name.as_bytes());
         minio.set_tag("source", name, "team", "vision");
     }
     api.s3_dataset("d", "source", &minio);
@@ -205,6 +206,7 @@ fn copies_in_buckets_keep_the_attributes_of_objects() {
     ["remote", "spare"].into_iter().for_each(|name| api.s3_storage(name, "a", name, &minio));
     run(api, "protect d --to remote --to disk --wait", 0, "");
     assert!(minio.tags("remote", "d/a").contains("vision"));
+    assert_eq!(minio.headers("remote/d/a", ["content-type", "x-amz-meta-origin"]), ["image/png", "camera"]);
     minio.put_object("source", "a", b"ransom");
     follow(api);
     run(api, "cutover d@1 --to disk --source-lost --dry-run", 0, "as a folder, it lacks the content types");

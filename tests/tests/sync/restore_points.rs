@@ -233,6 +233,9 @@ fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
     (1..4).for_each(|n| fs::write(source.join(n.to_string()), "edited").unwrap());
     run(api, "dataset rescan d --wait", 0, "");
     until_risk(api, "following is paused");
+    for n in 1..4 {
+        assert_eq!(fs::read_to_string(folder.join(format!("one/d/{n}"))).unwrap(), format!("file {n}"));
+    }
     assert_eq!(column(api, POINTS), ["1", "2"]);
     set_storage(api, "one", &json!({ "capacityBytes": 1000 }));
     follow(api);

@@ -71,3 +71,87 @@ fn quiet_before_listing(shared: &Shared) -> Result<Option<Duration>, TransferErr
     }
     Ok(shortest)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use fluvial_base::manifest::RelativePath;
+    use tokio::sync::{OnceCell, watch};
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::copy::buffered::Buffered;
+    use crate::copy::progress::Meter;
+    use crate::copy::shared::{Listings, Run};
+    use crate::copy::tables::Tables;
+    use crate::copy::top_modes::TopModes;
+    use crate::records::listing::Listing;
+    use crate::{BlockStore, CopyContext, CopyJob, Journal, Location, SourceMount};
+
+    /// A bucket that is listed at noon. It has an old object, and one that was uploaded at the given time of that day.
+    fn bucket(uploaded: &str) -> Location {
+        let objects = [("a", "08:00:00"), ("b", uploaded)].map(|(key, time)| {
+            let modified = format!("<LastModified>2024-01-01T{time}.000Z</LastModified>");
+            format!("<Contents><Key>{key}</Key>{modified}<ETag>e</ETag><Size>1</Size></Contents>")
+        });
+        let body = format!("<ListBucketResult>{}<IsTruncated>false</IsTruncated></ListBucketResult>", objects.concat());
+        let head = "HTTP/1.1 200 OK\r\ndate: Mon, 01 Jan 2024 12:00:00 GMT\r\nconnection: close";
+        let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut location = Location::new("s3://bucket");
+        location.options.insert("endpoint".into(), format!("http://{}", listener.local_addr().unwrap()));
+        location.options.insert("region".into(), "us-east-1".into());
+        location.secrets.insert("access_key_id".into(), "tester".into());
+        location.secrets.insert("secret_access_key".into(), "tester-secret".into());
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().map_while(Result::ok) {
+                if BufReader::new(&stream).lines().map_while(Result::ok).any(|line| line.is_empty()) {
+                    stream.write_all(answer.as_bytes()).unwrap();
+                }
+            }
+        });
+        location
+    }
+
+    /// What a pass knows once it has listed `location`.
+    async fn listed(location: Location, folder: &std::path::Path) -> Arc<Shared> {
+        let mount = SourceMount { path: RelativePath::root(), location };
+        let sources = vec![mount.open().unwrap()];
+        let job = CopyJob::new("job", vec![mount], Location::new(format!("file://{}/copy", folder.display())));
+        let journal = Journal::open(folder.join("journal")).unwrap();
+        let blocks = BlockStore::open(folder.join("blocks")).unwrap();
+        let listings = Listings {
+            source: Listing::to_read(&folder.join("source"), &sources, None, &blocks).await.unwrap(),
+            target: Listing::create(&folder.join("target")).unwrap(),
+            last_pass: None,
+            tables: Tables::default(),
+            source_tables: Tables::default(),
+            top_modes: TopModes { source: OnceCell::new(), target: OnceCell::new() },
+        };
+        let ctx = CopyContext::new(journal, blocks, watch::Sender::default(), CancellationToken::new());
+        let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
+        let target = job.open_target().unwrap();
+        let run = Run { job, ctx, sources, target, buffered: Buffered::default() };
+        let flow = run.flow();
+        Shared::new(run, flow, meter, listings).unwrap().0
+    }
+
+    // Promise: sync/short-stop
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_source_was_quiet_only_if_nothing_was_uploaded_since_the_listing_began() {
+        for (uploaded, has_seen_writer, seconds) in [
+            ("11:59:00", false, Some(60)),
+            ("12:00:00", false, None),
+            ("12:00:05", false, None),
+            ("11:59:00", true, None),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let shared = Box::pin(listed(bucket(uploaded), folder.path())).await;
+            shared.has_seen_writer.store(has_seen_writer, Ordering::Relaxed);
+            let quiet = quiet_before_listing(&shared).unwrap();
+            assert_eq!(quiet, seconds.map(Duration::from_secs), "{uploaded} {has_seen_writer}");
+        }
+    }
+}
