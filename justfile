@@ -37,9 +37,9 @@ faults *SEEDS:
 
 # Look for lost data with seeded sequences of commands: give seeds to replay, or `--minutes 60` for fresh ones. Tests $FLUVIAL_BIN if set.
 sequences *ARGS:
-    tests/bed/install minio
+    tests/bed/install minio rsync python-boto3
     [[ -n ${FLUVIAL_BIN:-} ]] || cargo build --locked -p fluvial
-    FLUVIAL_BIN=${FLUVIAL_BIN:-${CARGO_TARGET_DIR:-target}/debug/fluvial} PYTHONPATH=tests python3 -m sequences {{ARGS}}
+    FLUVIAL_BIN=${FLUVIAL_BIN:-${CARGO_TARGET_DIR:-target}/debug/fluvial} python-boto3 -m tests.sequences {{ARGS}}
 
 # Upgrade a fleet of commit 8ffc5f30 (or `--from COMMIT`) to this checkout under load. Builds both. Needs root.
 upgrade *ARGS:

@@ -31,8 +31,7 @@ def write(stores: Stores, source: str, number: int) -> None:
     stores.write(f"{source}/{number // 100}/{number}", os.urandom(16))
 
 
-def follow(fleet: Fleet, sources: list[str], target: str, files: int) -> None:
-    stores = fleet.stores
+def follow(fleet: Fleet, stores: Stores, sources: list[str], target: str, files: int) -> None:
     fleet.must("storage", "create", "copies", "--cluster=a", "--uri", stores.uri(target), *stores.options(target))
     for source in sources:
         for number in range(files):
@@ -83,7 +82,7 @@ def main() -> None:
         fleet = Fleet(Path(os.environ["FLUVIAL_BIN"]), directory / "fleet", stores)
         cleanup.callback(fleet.stop)
         fleet.start()
-        follow(fleet, changing or ["s3/idle"], "disk/copies" if changing else "s3/copies", options.files)
+        follow(fleet, stores, changing or ["s3/idle"], "disk/copies" if changing else "s3/copies", options.files)
         began = time.monotonic()
         for step, seconds in enumerate(range(0, options.minutes * 60 + 1, CHANGE_SECONDS)):
             time.sleep(max(0, began + seconds - time.monotonic()))

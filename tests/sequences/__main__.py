@@ -26,20 +26,41 @@ from .run import AnyRunner, Run, Runner
 from .s3 import SECRET_KEY, Minio
 from .shrink import shrink
 from .steps import KINDS
+from .verdicts import generate as verdict_sequences
+from .verdicts import steps as verdict_steps
+from .verdicts.tally import Tally
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="just sequences", description=__doc__)
     parser.add_argument("seeds", metavar="SEED", type=int, nargs="*", help="run these seeds instead of fresh ones")
-    parser.add_argument("--locations", action="store_true", help="sync folders and URIs, and compare with a model")
+    family = parser.add_mutually_exclusive_group()
+    family.add_argument("--locations", action="store_true", help="sync folders and URIs, and compare with a model")
+    family.add_argument("--verdicts", action="store_true", help="have boto3 and rsync judge what Fluvial calls equal")
+    parser.add_argument("--keep-going", action="store_true", help="with --verdicts, go on after a broken rule")
     parser.add_argument("--minutes", type=float, default=5, help="start fresh seeds for this long (default: 5)")
     parser.add_argument("--replay", metavar="FILE", type=Path, action="append", default=[], help="run these steps")
     parser.add_argument("--jobs", type=int, default=2, help="sequences to run at once (default: 2)")
     parser.add_argument("--shrink", metavar="SECONDS", type=float, default=180, help="time to shorten each failure")
     parser.add_argument("--verbose", action="store_true", help="also print the steps of sequences that pass")
     options = parser.parse_args()
-    options.kinds = location_steps.KINDS if options.locations else KINDS
-    options.command = "just sequences --locations" if options.locations else "just sequences"
+    options.kinds = KINDS
+    options.draw = generate
+    options.command = "just sequences"
+    if options.locations:
+        options.kinds = location_steps.KINDS
+        options.draw = location_sequences.generate
+        options.command += " --locations"
+    if options.verdicts:
+        options.kinds = verdict_steps.KINDS
+        options.draw = verdict_sequences.generate
+        options.command += " --verdicts"
+    elif options.keep_going:
+        parser.error("--keep-going needs --verdicts")
+    earlier = os.environ.get("FLUVIAL_EARLIER_BIN")
+    options.earlier = Path(earlier).resolve() if earlier else None
+    if options.earlier and not options.earlier.is_file():
+        parser.error(f"FLUVIAL_EARLIER_BIN is {earlier}, which is not a file")
     options.program = Path(os.environ.get("FLUVIAL_BIN", "")).resolve()
     if not options.program.is_file():
         parser.error("set FLUVIAL_BIN to the fluvial program")
@@ -53,8 +74,7 @@ def sequences(options: argparse.Namespace) -> Iterator[tuple[str, Sequence[objec
     if not seeds and not options.replay:
         end = time.monotonic() + 60 * options.minutes
         seeds = itertools.takewhile(lambda _: time.monotonic() < end, itertools.count(random.randrange(10**9)))
-    draw = location_sequences.generate if options.locations else generate
-    yield from ((str(seed), draw(seed)) for seed in seeds)
+    yield from ((str(seed), options.draw(seed)) for seed in seeds)
 
 
 def describe_failure(command: str, name: str, run: Run) -> str:
@@ -77,6 +97,7 @@ def main() -> int:
         signal.signal(number, lambda *_: interrupted.set())
     waiting, lock = sequences(options), threading.Lock()
     outcomes, verdicts = Counter[tuple[str, str]](), Counter[str]()
+    tally = Tally()
 
     def work(runner: AnyRunner) -> None:
         while True:
@@ -110,9 +131,13 @@ def main() -> int:
         runner: AnyRunner = Runner(options.program, servers, can_mount)
         if options.locations:
             runner = location_steps.Runner(options.program, servers)
+        if options.verdicts:
+            runner = verdict_steps.Runner(options.program, options.earlier, servers, tally, options.keep_going)
         with ThreadPoolExecutor(options.jobs) as pool:
             list(pool.map(work, [runner] * options.jobs))
 
+    if options.verdicts:
+        print(tally)
     columns = ("done", "refused", "skipped", "failed")
     print(f"\n{'step':18}" + "".join(f"{column:>9}" for column in columns))
     for kind in sorted(options.kinds):

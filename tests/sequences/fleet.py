@@ -26,12 +26,15 @@ def has_option(program: Path, command: str, option: str) -> bool:
 class Result:
     ok: bool
     output: bytes
+    # The last line that the command printed, and all of them.
     message: str
+    said: str = ""
 
 
 class Fleet:
-    def __init__(self, program: Path, directory: Path, stores: Stores) -> None:
+    def __init__(self, program: Path, directory: Path, stores: Stores | None, umask: int = -1) -> None:
         directory.mkdir()
+        self.umask = umask
         self.program, self.directory, self.stores = program, directory, stores
         self.address = f"127.0.0.1:{free_port()}"
         self.kubeconfig = directory / "kubeconfig"
@@ -55,7 +58,7 @@ class Fleet:
         if arguments[0] != "query" or done.returncode:
             with (self.directory / "commands.log").open("a") as log:
                 print(f"{time.strftime('%T')} fluvial {' '.join(arguments)}\n{said}\n[{done.returncode}]", file=log)
-        return Result(done.returncode == 0, done.stdout, said.rpartition("\n")[2])
+        return Result(done.returncode == 0, done.stdout, said.rpartition("\n")[2], said)
 
     def must(self, *arguments: str) -> bytes:
         result = self.run(*arguments)
@@ -88,12 +91,13 @@ class Fleet:
         token = self.must("token", "create", "--cluster", cluster, "-o", "name").decode().strip()
         self.must("member", "join", f"--hub=https://{self.address}", f"--token={token}", data)
         command = [str(self.program), "member", "run", data, f"--listen=127.0.0.1:{free_port()}"]
-        self.agents[cluster] = Server(self._on_machine(cluster) + command, self.env, self.directory / f"{cluster}.log")
+        log = self.directory / f"{cluster}.log"
+        self.agents[cluster] = Server(self._on_machine(cluster) + command, self.env, log, self.umask)
         self.start_agent(cluster)
 
     def _on_machine(self, cluster: str) -> list[str]:
         """The start of a command that runs on the agent's machine. Another one has other folders and identifiers."""
-        if cluster != "b" or not self.stores.has_remote:
+        if cluster != "b" or not (self.stores and self.stores.has_remote):
             return []
         local, identity = self.stores.local, uuid.uuid4()
         mounts = [(self.stores.remote, local), (local / "disk", local / "bind")]
@@ -127,6 +131,16 @@ class Fleet:
         self.must("hub", "snapshot", "restore", str(snapshot), *options)
         self.hub = self._hub(name)
         self.start_hub()
+
+    def upgrade(self, program: Path) -> None:
+        """Kills every process, and starts it again with another program."""
+        self.stop()
+        for server in [self.hub, *self.agents.values()]:
+            server.command = [program if word == str(self.program) else word for word in server.command]
+        self.program = program
+        self.start_hub()
+        for cluster in self.agents:
+            self.start_agent(cluster)
 
     def stop(self) -> None:
         for server in [*self.agents.values(), self.hub]:

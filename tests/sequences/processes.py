@@ -66,8 +66,9 @@ def within(seconds: float, condition: Callable[[], object]) -> bool:
 class Server:
     """A process that can be killed and started again."""
 
-    def __init__(self, command: Sequence[str | Path], env: dict[str, str], log: Path) -> None:
+    def __init__(self, command: Sequence[str | Path], env: dict[str, str], log: Path, umask: int = -1) -> None:
         self.command, self.env, self.log = command, env, log
+        self.umask = umask
         self.process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -78,7 +79,7 @@ class Server:
         if not self.is_running:
             with self.log.open("ab") as log:
                 self.process = subprocess.Popen(
-                    self.command, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                    self.command, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, umask=self.umask
                 )
 
     def kill(self) -> None:

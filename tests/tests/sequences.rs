@@ -51,3 +51,20 @@ fn a_command_on_locations_means_the_same_whatever_ran_before() {
         .unwrap();
     assert!(status.success(), "sequences: {status}");
 }
+
+/// Together, these seeds have every kind of step on verdicts, between folders and buckets in each direction.
+const VERDICT_SEEDS: [&str; 8] = ["1", "2", "3", "4", "5", "6", "7", "8"];
+
+#[test]
+fn boto3_and_rsync_find_no_difference_that_a_result_leaves_out() {
+    let cases = std::fs::read_dir(repo_root().join("tests/sequences/verdicts/cases")).unwrap();
+    let status = script("python-boto3", &["minio", "python-boto3"])
+        .args(["-B", "-m", "tests.sequences", "--verdicts", "--jobs=3", "--shrink=0"])
+        .args(cases.map(|case| format!("--replay={}", case.unwrap().path().display())))
+        .args(VERDICT_SEEDS)
+        .args(std::env::var("FLUVIAL_SEED"))
+        .current_dir(repo_root())
+        .status()
+        .unwrap();
+    assert!(status.success(), "sequences: {status}");
+}

@@ -1,0 +1,52 @@
+"""The differences that a result need not mention, because the manual says so. There are no other exceptions."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from .judges import Difference
+from .places import Entry
+
+
+@dataclass(frozen=True)
+class Case:
+    difference: Difference
+    original: Entry | None
+    copy: Entry | None
+    # Nothing but the object's tags has changed since it was copied, and no pass has run with `--read-source` since.
+    is_retagged: bool
+    # Another tool wrote the object at the target, and Fluvial has not written it since.
+    is_taken_over: bool
+    # The writer added the file while this pass of a one-time sync was running.
+    is_racing: bool
+    is_in_folder: bool
+
+    def differs_in(self, *kinds: str) -> bool:
+        return self.difference.kind in kinds
+
+    def is_only_setuid(self) -> bool:
+        original = self.original and self.original.mode
+        return bool(original and self.copy and self.copy.mode == original & ~0o6000 and self.copy.kind == "file")
+
+
+LIMITS: dict[str, Callable[[Case], bool]] = {
+    # docs/reference/backends.md, "What a copy keeps"
+    "hard links become separate files": lambda case: case.differs_in("hard link"),
+    "times of directories and links": lambda case: (
+        case.differs_in("time") and case.original is not None and case.original.kind != "file"
+    ),
+    "setuid and setgid": lambda case: case.differs_in("mode") and case.is_only_setuid(),
+    "classes without --keep-locks": lambda case: case.difference.detail == "StorageClass",
+    # docs/semantics/accounts.md, "Limits"
+    "a folder keeps no attributes": lambda case: case.differs_in("attribute") and case.is_in_folder,
+    # docs/semantics/sync.md, "Passes"
+    "only the tags have changed": lambda case: case.difference.detail.startswith("tag:") and case.is_retagged,
+    "metadata of an object that was taken over": lambda case: (
+        case.differs_in("attribute", "mode", "time") and case.is_taken_over
+    ),
+    # docs/semantics/migrations.md, "source-changed"
+    "written during a one-time sync": lambda case: case.differs_in("missing") and case.is_racing,
+}
+
+
+def limit_of(case: Case) -> str | None:
+    return next((name for name, applies in LIMITS.items() if applies(case)), None)

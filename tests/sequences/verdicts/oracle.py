@@ -1,0 +1,320 @@
+"""The rules between what Fluvial says and what the judges find. Each check yields the rules that are broken."""
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+
+from ..world import ViolationError
+from .judges import Comparison, Difference
+from .limits import Case, limit_of
+from .pair import SECRET, Options, Outcome, Pair, Row
+from .places import Entries, clashes, fits_a_folder, parents
+
+Violations = Iterator[ViolationError]
+BARE_VERDICT = re.compile("(is up to date|are equal)(?!, except)")
+NOT_COPIED = {"Unsupported", "Refused", "Unreadable", "Archived", "Changing", "Vanished", "Busy"}
+ONLY_AT_TARGET = {"Foreign", "Retained", "Excluded"}
+# The reasons with which a row accounts for each kind of difference. The others take `MetadataDropped`.
+REASONS = {
+    "missing": NOT_COPIED | {"Missing"},
+    "contents": NOT_COPIED | {"Different"},
+    "extra": ONLY_AT_TARGET | {"Unsupported", "Refused"},
+}
+
+
+def broken(rule: str, found: Iterable[object], remark: str = "") -> Violations:
+    if examples := [repr(one) if isinstance(one, str) else str(one) for one in found]:
+        more = f" and {len(examples) - 4} more" if len(examples) > 4 else ""
+        yield ViolationError(rule, ", ".join(examples[:4]) + more + (f"; {remark}" if remark else ""))
+
+
+def as_reported(path: str) -> str:
+    """A report escapes the bytes of a name that is not UTF-8."""
+    names = [os.fsencode(name) for name in path.split("/")]
+    is_text = [name.decode(errors="ignore").encode() == name for name in names]
+    return "/".join(name.decode() if ok else repr(name)[2:-1] for name, ok in zip(names, is_text, strict=True))
+
+
+def covers(row: Row, path: str) -> bool:
+    """A row for a directory covers what is below it, unless the row is about its own attributes."""
+    path = as_reported(path)
+    if row.path in (path, path.removesuffix("/")):
+        return True
+    return row.reason != "MetadataDropped" and path.startswith(row.path.removesuffix("/") + "/")
+
+
+def is_reported(difference: Difference, rows: Iterable[Row], now: Comparison) -> bool:
+    reasons = REASONS.get(difference.kind, {"MetadataDropped", "Refused"})
+    # A directory that only one end has is named by the rows for its contents. A marker is an object of its own.
+    is_directory = difference.path.endswith("/") and difference.kind in REASONS and not now.is_between_buckets
+    directory = as_reported(difference.path) if is_directory else None
+    return any(
+        row.reason in reasons and (covers(row, difference.path) or (directory and row.path.startswith(directory)))
+        for row in rows
+    )
+
+
+def files(entries: Entries) -> Entries:
+    return {path: entry for path, entry in entries.items() if entry.kind != "directory"}
+
+
+@dataclass
+class Pass:
+    """A pass of a sync, follower, rule or cutover that has ended, and the places as the judges find them now."""
+
+    pair: Pair
+    # `sync`, `follower`, `rule` or `cutover`.
+    command: str
+    options: Options
+    outcome: Outcome
+    # The paths that a writer has added during the command.
+    written: set[str] = field(default_factory=set)
+
+    def __post_init__(self) -> None:
+        self.before = self.pair.target_entries
+        self.now = Comparison(self.pair.source, self.pair.target, self.options.selection)
+        self.limits = {difference: limit_of(self._case(difference)) for difference in self.now.differences}
+        self.differences = [difference for difference, limit in self.limits.items() if not limit]
+        self.wanted = {path: entry for path, entry in self.now.source.items() if path in self.now.selected}
+        # Whether the pass has gone through all entries, so that its report must be whole.
+        self.has_finished = self.outcome.ok or self.outcome.reason == "Incomplete"
+
+    def _case(self, difference: Difference) -> Case:
+        path = difference.path
+        copy = self.now.target.get(path)
+        is_foreign = copy is not None and self.pair.foreign_stamps.get(path) == (copy.stamp, copy.body)
+        return Case(
+            difference,
+            self.now.source.get(path),
+            copy,
+            is_retagged=path in self.pair.retagged and not self.options.has("--read-source"),
+            is_taken_over=is_foreign and not self.now.to_folder and not self.options.has("--read-source"),
+            is_racing=self.command == "sync" and path in self.written,
+            is_in_folder=self.now.to_folder,
+        )
+
+    def of_kind(self, *kinds: str) -> list[Difference]:
+        return [difference for difference in self.differences if difference.kind in kinds]
+
+    def violations(self) -> list[ViolationError]:
+        checks = [self._check_bounds, self._check_removals, self._check_modes, self._check_exit]
+        if self.has_finished:
+            checks += [
+                self._check_report,
+                self._check_copied,
+                self._check_mirror,
+                self._check_rows,
+                self._check_account,
+            ]
+        return [violation for check in checks for violation in check()]
+
+    def remember(self) -> None:
+        """Makes this the state with which the next pass is compared."""
+        pair = self.pair
+        target = pair.target_entries = self.now.target
+        pair.foreign = {path: entry for path, entry in pair.foreign.items() if path in target}
+        pair.tally.add("results", f"{self.command}: {self._verdict()}")
+        if self.has_finished:
+            lacking = {difference.path for difference in self.now.differences if difference.kind in REASONS}
+            equal = {path: target[path] for path in self.wanted.keys() & target.keys() - lacking}
+            pair.foreign = {path: entry for path, entry in pair.foreign.items() if path not in equal}
+            pair.retagged &= {one.path for one in self.now.differences} | self.now.source.keys() - self.now.selected
+            pair.tally.add("differences in a report", *(difference.kind for difference in self.differences))
+            pair.tally.add("documented limits", *(limit for limit in self.limits.values() if limit))
+            pair.copied = equal if self.outcome.ok and not self.written else None
+        elif self.outcome.reason:
+            pair.copied = None
+
+    def _verdict(self) -> str:
+        if not self.outcome.ok:
+            return self.outcome.reason or "refused"
+        return "with a reservation" if self._has_reservation() else "without a reservation"
+
+    def _has_reservation(self) -> bool:
+        if self.command == "rule":
+            return bool(re.search("except|left out", self.outcome.message))
+        return not BARE_VERDICT.search(self.outcome.message)
+
+    def _check_report(self) -> Violations:
+        said = f"the result says: {self.outcome.message}"
+        for kind in sorted({difference.kind for difference in self.differences}):
+            unreported = [one for one in self.of_kind(kind) if not is_reported(one, self.outcome.rows, self.now)]
+            yield from broken(f"every difference is in the report ({kind})", unreported, said)
+        if self.outcome.ok and not self._has_reservation():
+            yield from broken("a result without a reservation means no difference", self.differences, said)
+        if self.command == "cutover" and not self.options.has("--allow-left-out") and self.outcome.ok:
+            yield from broken("a cutover leaves nothing behind unasked", self.of_kind("missing", "contents"), said)
+
+    def _check_rows(self) -> Violations:
+        def is_true(row: Row) -> bool:
+            if row.reason in ONLY_AT_TARGET:
+                return any(covers(row, path) for path in self.now.target)
+            if row.reason in ("MetadataDropped", "Unsupported"):
+                # A directory that could not be entered is reported even if the filter selects nothing in it.
+                absent = self.now.source.keys() - self.now.target.keys() if row.reason == "Unsupported" else set()
+                return any(covers(row, path) for path in absent | {one.path for one in self.now.differences})
+            return True
+
+        yield from broken("a row ends when its entry is mended", [row for row in self.outcome.rows if not is_true(row)])
+
+    def _check_account(self) -> Violations:
+        # A writer's files may have come before or after the listing.
+        if self.written and self.command == "sync":
+            return
+        account = self.outcome.status.get("account", {})
+
+        def total(*classes: str) -> int:
+            return sum(account.get(name, 0) for name in classes)
+
+        source = files(self.wanted)
+        lacking = {difference.path for difference in self.of_kind("missing", "contents")} & source.keys()
+        expected = {
+            ("source",): len(source),
+            ("target",): len(files(self.now.target)),
+            ("equal", "copied"): len(source) - len(lacking),
+            ("leftOut", "failed"): len(lacking),
+        }
+        wrong = [
+            f"{' + '.join(names)} should be {count}" for names, count in expected.items() if total(*names) != count
+        ]
+        yield from broken("the account adds up to the listings", wrong, f"it is {account}")
+
+    def _may_lack(self, path: str) -> bool:
+        pair = self.pair
+        keeps_outer_links = self.command in ("sync", "follower") and not pair.layout.named
+        if self.now.cannot_be_copied(path, pair.target, keeps_outer_links):
+            return True
+        if pair.target_server and path.endswith(tuple(pair.target_server.refused_keys)):
+            return True
+        below = [other for other in self.now.source if other != path and other.startswith(path)]
+        if path.endswith("/") and below and not self.now.to_folder and all(map(self._may_lack, below)):
+            return True
+        # Something is in the way that the pass may not remove. Between buckets, `a` is not in the way of `a/b`.
+        is_tree = self.now.from_folder or pair.target.store != "plain"
+        removes_all = self.options.has("--delete-foreign") and not self.options.has("--no-delete")
+        staying = {
+            other: entry
+            for other, entry in self.now.target.items()
+            if other not in self.now.selected
+            or self.options.has("--no-delete")
+            or (other in pair.foreign and not removes_all)
+        }
+        return is_tree and clashes(path, staying)
+
+    def _check_copied(self) -> Violations:
+        lacking = [one for one in self.of_kind("missing", "contents") if not self._may_lack(one.path)]
+        if self.outcome.reason == "Incomplete" and len(lacking) < len(self.of_kind("missing", "contents")):
+            # One failure holds all removals back, and so also the files that are to take the place of removed ones.
+            lacking = [one for one in lacking if not clashes(one.path, self.now.target)]
+        links = [one for one in lacking if self.now.source[one.path].kind == "link"]
+        keys = [one for one in lacking if one not in links and self.now.is_between_buckets]
+        yield from broken("a link is copied as a link", links)
+        yield from broken("every key moves between buckets", keys)
+        yield from broken("all that the target can hold is copied", [one for one in lacking if one not in links + keys])
+        if not self.now.to_folder:
+            refuses_tags = bool(self.pair.target_server and self.pair.target_server.refuses_tags)
+            lost = [
+                one
+                for one in self.of_kind("attribute")
+                if one.detail != "WebsiteRedirectLocation"
+                and not (refuses_tags and one.detail.startswith("tag:"))
+                and not self._may_lack(one.path)
+            ]
+            yield from broken("attributes move between buckets", lost)
+
+    def _check_mirror(self) -> Violations:
+        if not self.outcome.ok or self.options.has("--no-delete"):
+            return
+        is_mirror = self.options.has("--delete-foreign")
+        staying = [path for path in self.now.target if path not in self.now.selected]
+        staying += [] if is_mirror else self.pair.foreign
+        # What the target has at the path of an entry that is left out stays there.
+        left_out = {difference.path.removesuffix("/") for difference in self.of_kind("missing", "contents")}
+
+        def may_stay(path: str) -> bool:
+            holds_one = path.endswith("/") and any(other.startswith(path) for other in staying)
+            names = {name.removesuffix("/") for name in [*parents(path), path]}
+            return path in staying or holds_one or bool(names & left_out)
+
+        rule = "--delete-foreign makes a true mirror" if is_mirror else "what has left the source leaves the copy"
+        yield from broken(rule, [one for one in self.of_kind("extra") if not may_stay(one.path)])
+
+    def _removed(self) -> list[str]:
+        return [path for path in files(self.before) if path not in self.now.target]
+
+    def _check_removals(self) -> Violations:
+        # An entry that gives way to one of the source is replaced, and not removed.
+        removed = [path for path in self._removed() if path not in self.wanted and not clashes(path, self.wanted)]
+        if self.options.has("--no-delete"):
+            yield from broken("--no-delete removes nothing", removed)
+        if not self.options.has("--delete-foreign"):
+            yield from broken("other tools' files stay", [path for path in removed if path in self.pair.foreign])
+        contents = [entry.contents for entry in self.wanted.values()]
+        gone = [path for path in removed if self.before[path].contents not in contents]
+        limit = self.options.max_delete
+        if limit is not None and len(gone) > limit:
+            yield from broken("--max-delete limits the removals", gone)
+
+    def _check_bounds(self) -> Violations:
+        pair = self.pair
+        target = self.now.target
+        yield from broken("the source does not change", changed(pair.source_entries, self.now.source))
+        yield from broken("nothing is written through a link", changed(pair.outside_entries, pair.outside.read()))
+        yield from broken("nothing is read through a link", [path for path in target if target[path].body == SECRET])
+        excluded = [path for path in changed(files(self.before), files(target)) if path in target]
+        yield from broken("a filter selects what rsync selects", [it for it in excluded if it not in self.now.selected])
+        removed = self._removed()
+        selected = self.now.select(removed)
+        yield from broken("excluded files stay at the target", [path for path in removed if path not in selected])
+
+    def _check_modes(self) -> Violations:
+        if self.now.from_folder or not self.now.to_folder:
+            return
+        existing = []
+        new = []
+        for path, copy in self.now.target.items():
+            old = self.before.get(path)
+            note = f"{path} has {copy.mode or 0:o}"
+            if old and old.kind == copy.kind:
+                existing += [f"{note}, and had {old.mode or 0:o}"] * (old.mode != copy.mode)
+            elif not any(entry.contents == copy.contents and entry.mode == copy.mode for entry in self.before.values()):
+                new += [note] * (copy.mode != (0o777 if copy.kind == "directory" else 0o666) & ~self.pair.umask)
+        yield from broken("a mode that no source stated changes no existing entry", existing)
+        if self.has_finished:
+            yield from broken("a mode that no source stated obeys the umask", new, f"it is {self.pair.umask:03o}")
+
+    def _check_exit(self) -> Violations:
+        outcome = self.outcome
+        if outcome.ok:
+            if self.options.filter and files(self.now.source) and not files(self.wanted):
+                yield ViolationError("a filter that selects nothing fails", outcome.message)
+        elif not self._has_cause():
+            yield ViolationError(f"a command fails only with a cause ({outcome.reason or 'refused'})", outcome.message)
+
+    def _has_cause(self) -> bool:
+        options = self.options
+        lacking = self.of_kind("missing", "contents")
+        if not files(self.wanted) or all(map(self._may_lack, files(self.wanted))):
+            return True
+        extra = [path for path in files(self.now.target) if path in self.now.selected and path not in self.wanted]
+        is_damage = bool(extra or lacking) and "looks like damage" in self.outcome.message
+        causes = {
+            "": options.selection.is_ambiguous or (self.command == "rule" and (is_damage or bool(self.pair.foreign))),
+            "Incomplete": bool(lacking) or any(not fits_a_folder(path) for path in self.wanted),
+            "LeftOut": bool(lacking) and not options.has("--allow-left-out"),
+            "TooManyDeletions": len(extra) > (options.max_delete or 0) and not options.has("--no-delete"),
+            "ForeignFiles": options.has("--keep-foreign") and bool(self.pair.foreign),
+            "SourceChanging": bool(self.written),
+        }
+        return causes.get(self.outcome.reason, False)
+
+
+def changed(old: Entries, new: Entries) -> list[str]:
+    return sorted(path for path in old.keys() | new.keys() if old.get(path) != new.get(path))
+
+
+def changed_contents(old: Entries, new: Entries) -> list[str]:
+    """The paths that were added or removed, or have other contents."""
+    contents = [{path: entry.contents for path, entry in entries.items()} for entries in (old, new)]
+    return sorted({path for path, _ in contents[0].items() ^ contents[1].items()})
