@@ -21,6 +21,7 @@ pub mod limited;
 pub mod local;
 pub mod objects;
 pub mod owners;
+pub(crate) mod raw_keys;
 pub mod readonly;
 pub mod relay;
 mod selector;

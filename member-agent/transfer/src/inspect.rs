@@ -7,3 +7,4 @@ pub mod ends;
 pub mod entries;
 pub mod health;
 pub mod inventory;
+mod raw_changes;

@@ -22,6 +22,7 @@ mod mirror_model;
 mod mirrors;
 mod object_stores;
 mod quirks;
+mod raw_keys;
 mod resume;
 mod s3_accounts;
 mod selection;

@@ -142,7 +142,10 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         let found = scanned(location.clone()).await.unwrap();
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
         let summary = found.skipped.line();
-        assert!(["4 left out", "\"/\"", "\"a//b\"", "\"out/\""].iter().all(|part| summary.contains(part)), "{summary}");
+        assert!(
+            ["5 left out", "\"/\"", "\"a//b\"", "\"out\"", "\"out/\""].iter().all(|part| summary.contains(part)),
+            "{summary}"
+        );
         let backend = Objects::s3(&location, location.uri.trim_start_matches("s3://")).unwrap();
         let shown = backend.children(&RelativePath::root()).await.unwrap();
         assert!(shown.iter().any(|found| found.path.as_str() == "z"));
@@ -221,10 +224,12 @@ async fn an_empty_page_with_a_token_is_not_an_empty_prefix() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn removing_a_tree_never_sends_a_key_with_a_dot_segment() {
+async fn removing_a_tree_sends_no_key_with_a_dot_segment_to_a_store_that_may_resolve_it() {
     let minio = Minio::start();
     let proxy = Proxy::start(minio.port, after_an_empty_page(&["home/../other/x", "home/./y", "home/..z"]));
     let refused = minio.location_at(proxy.port, "home").open().unwrap().remove_all().await.unwrap_err();
     assert!(refused.to_string().contains("home/../other/x"), "{refused}");
-    assert_eq!(*proxy.asked.lock().unwrap(), ["DELETE /bucket/home/..z"]);
+    let mut asked = proxy.asked.lock().unwrap();
+    asked.retain(|request| !request.contains(".fluvial-probe-"));
+    assert_eq!(*asked, ["DELETE /bucket/home/..z"]);
 }

@@ -33,8 +33,10 @@ async fn the_result_is_that_of_a_pass_that_lists_first() {
     let (minio, bench) = (Minio::start(), Bench::new());
     upload(&bench, &minio).await;
     let source = minio.location("source");
-    let usual = copy(mirror(&source, &minio.location("usual"), None), bench.context()).await.unwrap();
-    for target in [minio.location("early"), local(&bench.path("early"))] {
+    let buckets = [minio.location("usual"), minio.location("early")];
+    let folders = [local(&bench.path("usual")), local(&bench.path("early"))];
+    for [other, target] in [buckets, folders] {
+        let usual = copy(mirror(&source, &other, None), bench.context()).await.unwrap();
         let report = copy(while_listing(&source, &target), bench.context()).await.unwrap();
         assert_eq!((report.root, report.changes, &report.files), (usual.root, usual.changes, &usual.files));
     }

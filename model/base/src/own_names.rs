@@ -2,6 +2,8 @@
 
 /// The name prefix of Fluvial's temporary files, its probe files, and the directory [`crate::claim::DIRECTORY`].
 pub const PREFIX: &str = ".fluvial-";
+/// The directory below which a copy between buckets lists the keys that are no paths. It exists in no store.
+pub const RAW_KEYS: &str = ".fluvial-keys";
 /// The directory of a Storage that has the exports of the catalog.
 pub const CATALOG_DIRECTORY: &str = "_catalog";
 /// The name prefix of the metadata files that are written when an Iceberg table is relocated.

@@ -20,8 +20,10 @@ impl CopyTasks {
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
         let (_, sources) = self.sources(work, secrets)?;
-        let copied_by = (!work.reads_source()).then(|| (self.journal.clone(), job));
-        let baseline = self.core.pulled(comparison.root.as_deref()).await?.map(|root| Baseline { root, copied_by });
+        let raw_keys = Some((self.journal.clone(), job));
+        let copied_by = raw_keys.clone().filter(|_| !work.reads_source());
+        let baseline =
+            self.core.pulled(comparison.root.as_deref()).await?.map(|root| Baseline { root, copied_by, raw_keys });
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;

@@ -266,6 +266,8 @@ impl CopyTasks {
     ) -> Result<CopyJob, WorkError> {
         let mut job = CopyJob::new(job_id(work), mounts, target);
         job.source_root = self.core.pulled(work.root.as_deref()).await?;
+        job.reads_earlier_version =
+            work.sources.iter().filter_map(|source| source.version.as_ref()).any(|kept| !kept.is_present);
         if let Some((version, report)) = job.source_root.zip(self.core.pulled(work.without_lost()).await?) {
             let blocks = self.core.blocks.clone();
             let rest = fluvial_runtime::spawn_blocking(move || kept::without_lost(version, report, &blocks)).await;

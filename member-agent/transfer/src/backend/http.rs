@@ -32,10 +32,10 @@ pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 pub(super) const COMPLETE_LIMIT: Duration = Duration::from_secs(300);
 
 /// Why a key with [`has_dot_segment`] is refused.
-pub(super) const DOT_SEGMENT: &str = "its key has `.` or `..` as a component, which no URL can name";
+pub(super) const DOT_SEGMENT: &str = "its key has `.` or `..` as a component, which no request to this store can name";
 
-/// Whether a key has `.` or `..` as a component. Such a key must not go into a URL, because URLs are normalized before
-/// they are sent, and would then name another object.
+/// Whether a key has `.` or `..` as a component. Such a key must not go into a URL as it is, because URLs are normalized
+/// before they are sent, and would then name another object.
 pub(super) fn has_dot_segment(key: &str) -> bool {
     key.split('/').any(|segment| matches!(segment, "." | ".."))
 }

@@ -151,18 +151,18 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
 }
 
 /// Sends the entries of the objects in `pages` to `found`, until either is closed.
-pub(super) async fn forward<T, F: Future<Output = Result<Option<Found>, TransferError>>>(
+pub(super) async fn forward<T, F: Future<Output = Result<[Option<Found>; 2], TransferError>>>(
     mut pages: mpsc::Receiver<Vec<T>>,
     entry_of: impl Fn(T) -> F,
     found: &mpsc::Sender<Found>,
 ) -> Result<(), TransferError> {
     while let Some(page) = pages.recv().await {
         let mut entries = stream::iter(page).map(&entry_of).buffer_unordered(CONCURRENT_LOOKUPS);
-        while let Some(entry) = entries.try_next().await? {
-            if let Some(entry) = entry
-                && found.send(entry).await.is_err()
-            {
-                return Ok(());
+        while let Some(of_object) = entries.try_next().await? {
+            for entry in of_object.into_iter().flatten() {
+                if found.send(entry).await.is_err() {
+                    return Ok(());
+                }
             }
         }
     }

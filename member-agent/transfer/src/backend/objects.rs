@@ -24,6 +24,7 @@ mod open;
 mod options;
 pub(crate) mod ordered;
 mod proven;
+pub(crate) mod raw;
 mod resource;
 mod route;
 mod s3;
@@ -44,6 +45,7 @@ use tokio::sync::{OnceCell, mpsc};
 
 use self::client::Client;
 use self::dialects::Dialect;
+use self::raw::RawKeys;
 use self::service::Service;
 use self::types::{Object, SYMLINK, Wanted};
 use super::attributes::Attributes;
@@ -87,6 +89,7 @@ pub struct Objects {
     charged_bytes: AtomicU64,
     /// Whether a listed object had another storage class than the standard one.
     has_classes: AtomicBool,
+    raw_keys: RawKeys,
     skipped: SkipLog,
     selector: Selector,
 }
@@ -98,7 +101,7 @@ impl Objects {
     }
 
     fn key(&self, path: &RelativePath) -> String {
-        format!("{}{path}", self.client.prefix)
+        format!("{}{}", self.client.prefix, self.raw_key(path).as_deref().unwrap_or(path.as_str()))
     }
 
     /// The key prefix of a directory's contents, which is also the key of its marker.
@@ -236,7 +239,13 @@ impl Reader for Objects {
         size: u64,
     ) -> Result<(Entry, Attributes, Bytes), TransferError> {
         let (version, _) = self.version_in(path, tag)?;
-        let (object, data) = self.service.fetch(&self.key_to_read(path).await?, Some(version), size).await?;
+        let key = self.key_to_read(path).await?;
+        let (object, data) = if size == 0 && self.raw_key(path).is_some() {
+            // A lifecycle rule archives markers too, and then only their metadata can be read.
+            (self.service.stat(&key).await?, Bytes::new())
+        } else {
+            self.service.fetch(&key, Some(version), size).await?
+        };
         if object.tag() != *tag {
             return Err(self.changed(path));
         }
@@ -477,7 +486,9 @@ impl StorageBackend for Objects {
         }
         self.service.delete(&key).await?;
         let marker = key + "/";
-        if self.dialect.has_directory_modes && (self.dialect.refuses)(&marker).is_some() {
+        if self.raw_key(path).is_some()
+            || (self.dialect.has_directory_modes && (self.dialect.refuses)(&marker).is_some())
+        {
             return Ok(());
         }
         match self.service.delete(&marker).await {

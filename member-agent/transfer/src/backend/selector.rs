@@ -10,6 +10,7 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_base::source_filter::Matcher;
 use tokio::sync::mpsc;
 
+use super::raw_keys;
 use super::types::Found;
 use crate::TransferError;
 use crate::access::location::Location;
@@ -53,6 +54,12 @@ impl Selector {
         self.skips(key.trim_end_matches('/'), key.ends_with('/'))
     }
 
+    /// Whether a raw key is selected. A marker is, if the patterns select its directory as a whole.
+    pub(super) fn selects_key(&self, key: &str) -> bool {
+        let includes = |rules: &Arc<Rules>| rules.matcher.includes(key.trim_end_matches('/'), key.ends_with('/'));
+        !self.skips_key(key) && self.0.as_ref().is_none_or(includes)
+    }
+
     /// Whether there are `include` patterns, so that a directory is listed only if something in it is selected.
     pub(super) fn has_include(&self) -> bool {
         self.0.as_ref().is_some_and(|rules| rules.has_include)
@@ -74,10 +81,13 @@ impl Selector {
         let ((sender, mut receiver), mut pass) = (mpsc::channel::<Found>(QUEUE), self.pass());
         let forward = async move {
             while let Some(entry) = receiver.recv().await {
-                if self.skips(entry.path.as_str(), entry.entry.is_directory()) {
-                    continue;
-                }
-                for entry in pass.offer(entry)? {
+                let selected = match entry {
+                    // A raw key was selected by the key itself, and needs no directories.
+                    _ if raw_keys::is_raw(&entry.path) => vec![entry],
+                    _ if self.skips(entry.path.as_str(), entry.entry.is_directory()) => continue,
+                    _ => pass.offer(entry)?,
+                };
+                for entry in selected {
                     if found.send(entry).await.is_err() {
                         return Ok(());
                     }

@@ -147,7 +147,7 @@ pub(super) fn is_hidden(key: &str) -> bool {
     let name = key.rsplit('/').next().unwrap_or_default();
     name == OWNERS_TABLE
         || name.strip_prefix(TEMPORARY).is_some_and(|id| is_hex(id, 32))
-        || key.rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
+        || key.trim_end_matches('/').rsplit_once(PROBE).is_some_and(|(_, id)| is_hex(id, 16))
 }
 
 /// The prefix of a file's name until it is complete.

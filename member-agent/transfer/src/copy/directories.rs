@@ -10,6 +10,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::job::Mode;
 use super::shared::Shared;
+use super::verbatim;
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
 use crate::records::journal::{Done, DoneFile};
@@ -74,11 +75,13 @@ async fn with_mode(shared: &Shared, mut row: Listed) -> Result<Listed, TransferE
     Ok(row)
 }
 
-async fn create_one(shared: &Shared, Listed { path, entry, tag, .. }: Listed) -> Result<Option<Done>, TransferError> {
+async fn create_one(shared: &Shared, row: Listed) -> Result<Option<Done>, TransferError> {
+    let Listed { path, entry, tag, .. } = row.clone();
     let Entry::Directory { mode } = entry else { return Ok(None) };
     let there = shared.at_target.get(&path)?.filter(|there| there.entry.is_directory());
     let is_real = has_real_directories(shared);
-    if !(is_real && mode & OWNER == OWNER && there.as_ref().is_some_and(|there| there.entry == entry)) {
+    let is_in_place = is_real && mode & OWNER == OWNER && there.as_ref().is_some_and(|there| there.entry == entry);
+    if !is_in_place && !verbatim::keeps_marker(shared, &path, mode)? {
         // An existing marker is written again, since it may hold another mode.
         let needs_marker = there.is_some_and(|there| !there.tag.0.is_empty()) || !shared.listing.has_children(&path)?;
         let write = async {
@@ -89,6 +92,9 @@ async fn create_one(shared: &Shared, Listed { path, entry, tag, .. }: Listed) ->
         };
         if let Err(error) = write.await {
             return shared.report_refusal(&path, error).await.map(|()| None);
+        }
+        if needs_marker || mode != DIRECTORY_MODE {
+            verbatim::note_plain_marker(shared, &row)?;
         }
     }
     Ok(Some(Done::File(DoneFile { path, entry, source_tag: tag, target_tag: Tag(String::new()) })))

@@ -9,7 +9,8 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use super::listings::{listing_file, remove_listings};
 use super::spool::clear_spool;
 use crate::backend::local::blocking;
-use crate::backend::{Detail, StorageBackend, TargetState};
+use crate::backend::objects::Objects;
+use crate::backend::{Detail, StorageBackend, TargetState, raw_keys};
 use crate::gate::Permit;
 use crate::records::journal::Stage;
 use crate::records::listing::{Listing, OpenMount, Rows};
@@ -44,6 +45,7 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
         return Err(TransferError::JobDiffers { job: job.to_owned(), what: "target" });
     }
     let backend = target.open_target()?;
+    Objects::behind(&*backend).into_iter().for_each(Objects::allow_raw_keys);
     let state = backend.target_state().await?;
     if state == TargetState::Absent && matches!(stage, Stage::Done(_)) && backend.capabilities().has_directories() {
         // The copy of an empty tree is an empty directory, which counts as absent.
@@ -82,6 +84,7 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
 pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Journal) -> Result<(), TransferError> {
     let Ok(_idle) = journal.lock(job).try_lock_owned() else { return Ok(()) };
     remove_listings(journal, job);
+    Objects::behind(target).into_iter().for_each(Objects::allow_raw_keys);
     if !target.capabilities().has_directories() {
         // Wait for the unfinished requests of the last run, because one of them may still begin an upload.
         target.target_state().await?;
@@ -125,7 +128,7 @@ async fn own_files_among_others(
             }
             if journal.has_intent(&job, &row.path)? || journal.done_file(&job, &row.path)?.is_some() {
                 own.push(row.path);
-            } else {
+            } else if raw_keys::marked_directory(&row.path).is_none() {
                 has_others = true;
             }
         }

@@ -15,9 +15,10 @@ use super::job::{CopyContext, CopyJob, Mode};
 use super::last_pass::LastPass;
 use super::listings::listing_file;
 use super::shared::Shared;
+use super::verbatim;
 use crate::TransferError;
 use crate::backend::local::blocking;
-use crate::backend::{Detail, Found, StorageBackend};
+use crate::backend::{Detail, Found, StorageBackend, raw_keys};
 use crate::records::listing::partial::disjoint;
 use crate::records::listing::{Listed, Listing, OpenMount, PAGE};
 
@@ -53,10 +54,16 @@ pub(super) async fn list_source(
     };
     let Some(root) = job.source_root else { return Ok(listing) };
     let (file, blocks, mode) = (file("version"), ctx.blocks.clone(), job.mode);
+    let are_buckets = sources.iter().all(|mount| mount.backend.source_detail() == Detail::Tags);
     blocking(move || {
         let version = listing.of_version(&file, root, &blocks)?;
         if mode != Mode::Check {
             version.require_all_files()?;
+        }
+        if mode != Mode::Check && are_buckets {
+            // No version holds the raw keys of a bucket. They are reported, or go along with the version.
+            version.add_left_out_of(&listing)?;
+            version.add_raw_of(&listing)?;
         }
         Ok(version)
     })
@@ -138,6 +145,9 @@ pub(super) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, Transfe
 
 /// Whether a step has written or removed the marker object of a directory, which only a listing shows.
 fn involves_marker(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+    if verbatim::handles_marker(shared, path)? {
+        return Ok(false);
+    }
     let has_marker = shared.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
     let wanted = shared.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
     let Some(wanted) = wanted else { return Ok(has_marker) };
@@ -184,6 +194,13 @@ pub(super) async fn refreshed(
 /// Enters the result of a lookup into the listing. Returns `false` if the result contradicts the listing's entries
 /// below the path.
 fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store: bool) -> Result<bool, TransferError> {
+    if raw_keys::is_raw(path) {
+        return listing.enter_raw(path, found);
+    }
+    // An object with the name of a directory becomes a file of the tree when that directory loses its last entry.
+    if is_store && found.is_none() && listing.is_below_shadowed(path.parent())? {
+        return Ok(false);
+    }
     let was_directory = listing.get(path)?.is_some_and(|row| row.entry.is_directory());
     match found {
         // A store has no object under the name of a directory.

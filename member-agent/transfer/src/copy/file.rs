@@ -24,6 +24,7 @@ use super::reuse::Candidates;
 use super::server_side::Copied;
 use super::shared::{FileError, Shared, hash, settle};
 use super::steps::Owner;
+use super::verbatim;
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Found, Tag, Written};
 use crate::flow::{Load, Slot, Step};
@@ -121,7 +122,11 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
         Err(FileError::Skipped(reason, message)) if shared.job.mode != Mode::Check || shared.job.is_read_only() => {
             shared.report(&row.path, reason, &message)?;
         }
-        Err(FileError::Other(error)) => shared.report_refusal(&row.path, error).await?,
+        Err(FileError::Other(error)) => {
+            if let Some(error) = verbatim::leave_out_if_refused(&shared, &row.path, error)? {
+                shared.report_refusal(&row.path, error).await?;
+            }
+        }
         Err(_) if shared.job.mode == Mode::Check => match &candidates.there {
             Some(_) => shared.report(&row.path, FileReason::Different, "its contents differ")?,
             None => shared.report(&row.path, FileReason::Missing, "it is missing")?,

@@ -11,6 +11,7 @@ use super::removal::is_as_written;
 use super::reuse::Candidates;
 use super::shared::Shared;
 use super::steps::Owner;
+use super::verbatim;
 use crate::TransferError;
 use crate::records::journal::DoneFile;
 use crate::records::listing::Listed;
@@ -29,6 +30,7 @@ pub(super) fn owner(shared: &Shared, there: &Listed, done: Option<&DoneFile>) ->
     if shared.job.mode.rules().is_none()
         || done.is_some_and(|done| done.target_tag == there.tag)
         || shared.journal.has_intent(&shared.job.id, &there.path)?
+        || (done.is_none() && verbatim::is_own_marker(shared, there)?)
     {
         return Ok(Owner::Fluvial);
     }

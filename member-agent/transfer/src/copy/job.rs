@@ -92,6 +92,8 @@ pub struct CopyJob {
     pub sources: Vec<SourceMount>,
     /// The manifest that the sources must have, if a certain version is copied. Its blocks are in the block store.
     pub source_root: Option<Root>,
+    /// The source is a copy that keeps that version, but has moved on to another one.
+    pub reads_earlier_version: bool,
     /// The directory or prefix of the new copy.
     pub target: Location,
     /// Whether others may write into the target. Their files fail the copy, but are never removed.
@@ -154,6 +156,7 @@ impl CopyJob {
             id: id.into(),
             sources,
             source_root: None,
+            reads_earlier_version: false,
             target,
             shares_target: false,
             streams: DEFAULT_STREAMS,
@@ -276,6 +279,16 @@ impl CopyContext {
     }
 }
 
+/// How many keys the buckets of a copy have outside the tree, such as directory markers or `a//b`. The counts in
+/// [`Changes`] include them, and the manifest does not. Both are 0 unless the pass copies such keys.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RawKeyCounts {
+    /// The keys of the sources, without those that are reported as `Unsupported`.
+    pub source: u64,
+    /// The keys of the target after the pass, including other people's.
+    pub target: u64,
+}
+
 /// The result of a finished copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
@@ -311,6 +324,9 @@ pub struct CopyReport {
     /// The changes that the job made or, if it made none, the changes that it planned.
     #[serde(default)]
     pub changes: Changes,
+    /// The keys that the ends have besides the entries of the manifest.
+    #[serde(default)]
+    pub raw_keys: RawKeyCounts,
     /// For a dry run: the traffic that a real run would cause.
     #[serde(default)]
     pub traffic: Option<Traffic>,

@@ -22,7 +22,7 @@ use super::nodes::{
 use super::reuse::Candidates;
 use super::shared::{FileError, Shared};
 use crate::TransferError;
-use crate::backend::{Detail, Tag};
+use crate::backend::{Detail, Tag, raw_keys};
 use crate::flow::{Load, Step};
 use crate::records::journal::{Done, DonePart};
 use crate::records::listing::Listed;
@@ -136,7 +136,8 @@ impl Shared {
     /// Commits are written after the nodes have left, so that no late write can put one out of order.
     fn pool_for(&self, row: &Listed) -> Option<&Arc<Pool>> {
         let pool = self.pool.get()?;
-        if self.tables.commit(row).is_some() {
+        // The backends of other nodes would take the path of a raw key literally.
+        if self.tables.commit(row).is_some() || raw_keys::is_raw(&row.path) {
             return None;
         }
         Some(pool)

@@ -25,7 +25,7 @@ use super::times::Stopwatch;
 use super::top_modes::TopModes;
 use super::{
     archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners, plan,
-    removal, retained, sample, vacuum, verify, while_listing,
+    removal, retained, sample, vacuum, verbatim, verify, version_keys, while_listing,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
@@ -55,6 +55,8 @@ pub(super) async fn run(
     }
     let run = Run { job, ctx, sources, target, buffered };
     let early = Box::pin(while_listing::copy(&run, &gate, succession.as_deref_mut())).await?;
+    verbatim::allow(&run);
+    version_keys::allow(&run)?;
     let Run { job, ctx, sources, target, .. } = &run;
     let meter = Meter::new(ctx.progress.clone(), ctx.clock.clone());
     let file = |which| listing_file(&ctx.journal, &job.id, which);
@@ -82,6 +84,7 @@ pub(super) async fn run(
     };
     let (((listing, at_target), is_kept), top_modes) =
         tokio::try_join!(listings, async { Ok(TopModes::ask_early(job, sources, &**target, &flow).await) })?;
+    let at_target = Box::pin(with_keys_of_version(&run, &listing, at_target)).await?;
     let (tables, at_target) =
         Box::pin(live_tables::settle(job, ctx, (sources, &listing), (target, at_target), is_kept)).await?;
     let totals = listing.sums()?;
@@ -126,6 +129,14 @@ pub(super) async fn run(
     Ok(report)
 }
 
+/// Adds the raw keys that go along with a version to its listing, and returns a listing of the target that matches.
+async fn with_keys_of_version(run: &Run, version: &Listing, at_target: Listing) -> Result<Listing, TransferError> {
+    if !version_keys::select(run, version).await? {
+        return Ok(at_target);
+    }
+    ends::list_target(&run.target, listing_file(&run.ctx.journal, &run.job.id, "third"), None).await
+}
+
 /// Fills the plan, after the checks that need no write.
 async fn make_plan(shared: &Arc<Shared>) -> Result<(Changes, Traffic), TransferError> {
     let job = &shared.job;
@@ -135,10 +146,12 @@ async fn make_plan(shared: &Arc<Shared>) -> Result<(Changes, Traffic), TransferE
     if job.keeps_locks {
         Box::pin(locks::check(shared)).await?;
     }
+    Box::pin(verbatim::prepare(shared)).await?;
     let (mut planned, traffic) = shared.blocking(plan::plan).await?;
     planned.taken_over = planned.taken_over.saturating_sub(Box::pin(foreign::find_equal(shared)).await?);
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
     Box::pin(vacuum::excuse(shared, &mut planned)).await?;
+    planned = shared.blocking(move |shared| verbatim::without_markers_if_refused(shared, planned)).await?;
     if planned.added + planned.changed > 0
         && let Some(bucket) = shared.target.as_bucket()
     {
@@ -236,6 +249,7 @@ async fn plan_and_apply(
     };
     let (mut report, verified) = shared.blocking(verify).await?;
     report.restores = restores;
+    report.raw_keys.target = listed.count_raw()?;
     if job.keeps_locks && report.is_complete() {
         let began = Instant::now();
         report.changes.locked = Box::pin(locks::apply(shared)).await?;
@@ -440,6 +454,7 @@ fn report(
         has_rewrites: manifest.is_some() && has_rewrites(shared, root),
         listed_root: manifest.map(|(_, listed)| listed),
         changes,
+        raw_keys: verbatim::count(&shared.listing, &shared.at_target)?,
         traffic: None,
         times: None,
         restores: Restores::default(),

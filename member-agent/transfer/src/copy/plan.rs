@@ -14,8 +14,9 @@ use super::retained::Retained;
 use super::shared::Shared;
 use super::steps::{Owner, Resemblance};
 use super::traffic::Estimate;
+use super::verbatim;
 use crate::TransferError;
-use crate::backend::{Detail, Tag};
+use crate::backend::{Detail, Tag, raw_keys};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, PAGE, Rows, tag_in};
@@ -140,7 +141,12 @@ impl Planner<'_> {
             }
             match row {
                 Some(row) if row.entry.is_directory() == is_directory => continue,
+                _ if verbatim::stays(shared, &there)? => {
+                    retained.add(&there)?;
+                    continue;
+                }
                 Some(_) => conflict = Some(path.clone()),
+                None if raw_keys::is_raw(path) => conflict = verbatim::obstructed_file(shared, path)?,
                 None => {}
             }
             // An entry that the source could not list may still exist there, so it is not removed.
@@ -151,7 +157,8 @@ impl Planner<'_> {
             let done = journal.done_file(&job.id, path)?;
             let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
                 || !(job.mode.is_in_place() || job.shares_target)
-                || journal.has_intent(&job.id, path)?;
+                || journal.has_intent(&job.id, path)?
+                || verbatim::is_own_marker(shared, &there)?;
             // A directory that is in the way of a file stays only for the sake of the files in it.
             let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&there);
             if is_excluded || (is_ours && job.mode.removes_nothing()) {
@@ -188,7 +195,11 @@ impl Planner<'_> {
         for skipped in shared.at_target.reported_as(FileReason::Unsupported, PAGE as u32)? {
             let row =
                 RelativePath::parse(&skipped.path).ok().map(|path| shared.listing.get(&path)).transpose()?.flatten();
-            if row.is_none() && job.mode.is_in_place() && !(job.is_volume && skipped.path == LOST_AND_FOUND) {
+            if row.is_none()
+                && job.mode.is_in_place()
+                && !(job.is_volume && skipped.path == LOST_AND_FOUND)
+                && !verbatim::is_recorded(shared, &skipped.path)?
+            {
                 shared.listing.report(&ReportedFile::new(skipped.path, FileReason::Foreign, FOREIGN))?;
             }
         }
@@ -243,6 +254,7 @@ impl Planner<'_> {
     /// Whether a directory has to be made, or given its mode.
     fn directory(&self, row: &Listed, there: Option<Listed>, done: Option<DoneFile>) -> Result<bool, TransferError> {
         let shared = self.shared;
+        verbatim::report_marker(shared, row, there.as_ref())?;
         let is_empty = || shared.listing.has_children(&row.path).map(|has| !has);
         match (shared.job.mode, there, done) {
             (Mode::Check, None, _) if shared.job.is_read_only() && is_empty()? => {
@@ -379,6 +391,9 @@ impl Planner<'_> {
         else {
             return Ok(None);
         };
+        if raw_keys::is_raw(&row.path) {
+            return Ok(None);
+        }
         let has_checksum = shared.sources[row.mount].backend.tag_identifies_contents(&row.tag);
         let likes = match (file.digest, shared.detail(row)) {
             (Some(digest), _) => [Some(Resemblance::Digest(digest)), None],

@@ -11,6 +11,7 @@ use super::foreign_in_tables::REMOVED;
 use super::shared::Shared;
 use super::steps::{Owner, PlannedRemoval};
 use super::tables::for_rows_below;
+use super::verbatim;
 use crate::TransferError;
 use crate::gate::Permit;
 use crate::kept::Method;
@@ -183,7 +184,7 @@ async fn remove_one(
         if shared.steps.keeps_below(&path)? {
             return Ok(None);
         }
-        if there.tag.0.is_empty() {
+        if there.tag.0.is_empty() || verbatim::handles_marker(shared, &path)? {
             return Ok(Some(path));
         }
     } else if !is_as_written(shared, &there).await? {

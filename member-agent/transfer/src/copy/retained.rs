@@ -13,6 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use super::job::Mode;
 use super::shared::Shared;
 use crate::TransferError;
+use crate::backend::raw_keys;
 use crate::gate::Permit;
 use crate::kept::Method;
 use crate::records::listing::Listed;
@@ -37,6 +38,15 @@ impl<'a> Retained<'a> {
 
     /// Whether the filter of the innermost source around an entry would keep it out of the listing.
     pub(super) fn is_excluded(&self, there: &Listed) -> bool {
+        if let Some(key) = raw_keys::key_of(&there.path) {
+            let is_marker = key.ends_with('/');
+            let source =
+                self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, &key)?, matcher)));
+            return source.is_some_and(|(key, matcher)| {
+                let name = key.trim_end_matches('/');
+                matcher.skips(name, is_marker) || !matcher.includes(name, is_marker)
+            });
+        }
         let is_directory = there.entry.is_directory();
         let source = self.filters.iter().find_map(|(top, matcher)| Some((there.path.strip_prefix(top)?, matcher)));
         source.is_some_and(|(path, matcher)| {

@@ -35,7 +35,7 @@ use tokio::sync::OnceCell;
 use super::job::Mode;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
-use crate::backend::{Attributes, Detail, Tag, Written, if_present};
+use crate::backend::{Attributes, Detail, Tag, Written, if_present, raw_keys};
 use crate::flow::Step;
 use crate::kept::Method;
 use crate::records::journal::DoneFile;
@@ -369,7 +369,8 @@ impl Shared {
             }
         }
         let differs = *attributes != Attributes::default() && self.target.attributes(&row.path).await? != *attributes;
-        if differs && candidates.intact().is_none() {
+        // A marker has nothing but its attributes, so taking it over as it is would save nothing.
+        if differs && candidates.intact().is_none() && raw_keys::marked_directory(&row.path).is_none() {
             let why = "an equal object was taken over with the content type, metadata and tags that it had";
             return self.report(&row.path, FileReason::MetadataDropped, why).map(|()| false);
         }

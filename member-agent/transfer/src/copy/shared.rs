@@ -25,10 +25,10 @@ use super::tables::Tables;
 use super::top_modes::TopModes;
 use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::{LocalBackend, blocking};
-use crate::backend::{Detail, Reader, StorageBackend, Tag};
+use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
 use crate::flow::{End, Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
-use crate::kept::{Keeper, Method};
+use crate::kept::{Keeper, KeptVersion, Method};
 use crate::records::journal::{Done, DoneFile, Journal};
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listed, Listing, OpenMount};
@@ -244,12 +244,18 @@ impl Shared {
     /// The backend that has a row, and the row's path there.
     pub(super) fn source(&self, row: &Listed) -> (&Arc<dyn Reader>, RelativePath) {
         let mount = &self.sources[row.mount];
-        (&mount.backend, mount.below(&row.path))
+        // A kept version has no raw keys, but its copy does.
+        let version = KeptVersion::behind(&*mount.backend).filter(|_| raw_keys::is_raw(&row.path));
+        (version.map_or(&mount.backend, KeptVersion::shared_copy), mount.below(&row.path))
     }
 
     /// How much of a row's metadata is known: all of it if the row is from a manifest.
     pub(super) fn detail(&self, row: &Listed) -> Detail {
-        if self.job.source_root.is_some() { Detail::Full } else { self.sources[row.mount].backend.source_detail() }
+        match self.job.source_root {
+            Some(_) if raw_keys::is_raw(&row.path) => Detail::Tags,
+            Some(_) => Detail::Full,
+            None => self.sources[row.mount].backend.source_detail(),
+        }
     }
 
     /// Whether a scan uses this row's metadata as it is listed, although the copy gets the object's own metadata.

@@ -6,6 +6,7 @@ use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use rusqlite::{OptionalExtension as _, ToSql, params};
 
 use crate::TransferError;
+use crate::backend::raw_keys;
 use crate::records::journal::DoneFile;
 use crate::records::listing::{Listed, Listing, PAGE, path_at, tag_in};
 
@@ -75,7 +76,9 @@ impl Steps {
         in_the_way: bool,
     ) -> Result<(), TransferError> {
         let file = intact.and_then(|done| match done.entry {
-            Entry::File(file) if !in_the_way => Some((file, tag_in(&done.source_tag))),
+            Entry::File(file) if !in_the_way && !raw_keys::is_raw(&there.path) => {
+                Some((file, tag_in(&done.source_tag)))
+            }
             _ => None,
         });
         let values = params![

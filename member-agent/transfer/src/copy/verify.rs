@@ -10,6 +10,7 @@ use super::directories::{OWNER, final_mode};
 use super::last_pass;
 use super::shared::Shared;
 use crate::TransferError;
+use crate::backend::raw_keys;
 use crate::error::NAMED_PATHS;
 use crate::records::listing::scope::{MAX_CHANGES, Scope};
 use crate::records::listing::{Listed, Listing, built};
@@ -131,6 +132,9 @@ fn compare(
             _ => check_again(&there.path),
         }
         match done {
+            // No manifest has a raw key. A marker that the source does not list may stand for one of its directories.
+            Some(_) if raw_keys::is_raw(&there.path) => {}
+            None if row.is_none() && raw_keys::marked_directory(&there.path).is_some() => {}
             Some(done) if row.is_some() || !is_complete => {
                 let as_listed = row.filter(|row| shared.has_listed_metadata(row)).map(|row| row.entry);
                 let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());

@@ -8,10 +8,11 @@ use fluvial_base::manifest::{Entry, RelativePath, Root, walk};
 use fluvial_base::transfer::Changes;
 use futures::{StreamExt as _, stream};
 
+use super::raw_changes::RawComparison;
 use crate::backend::local::blocking;
-use crate::backend::{Detail, Tag};
+use crate::backend::{Detail, Tag, raw_keys};
 use crate::hashing::digest;
-use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows};
+use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows, raw};
 use crate::{BlockStore, Journal, TransferError};
 
 const CONCURRENT_READS: usize = 16;
@@ -23,6 +24,9 @@ pub struct Baseline {
     pub root: Root,
     /// The journal and the job that copied the version. Without them every file is read.
     pub copied_by: Option<(Journal, String)>,
+    /// The journal and the job that know which keys were copied besides the version, such as directory markers or
+    /// `a//b`. Without them such keys are not compared.
+    pub raw_keys: Option<(Journal, String)>,
 }
 
 /// Lists the sources, and counts and names the files that differ from the baseline. Without a baseline, all files count
@@ -36,6 +40,10 @@ pub async fn compare_sources(
     blocks: &BlockStore,
 ) -> Result<(Changes, Summary), TransferError> {
     let scratch = blocks.scratch()?;
+    if baseline.as_ref().is_some_and(|baseline| baseline.raw_keys.is_some()) {
+        raw::allow(mounts.iter().map(|mount| &mount.backend));
+    }
+    let has_raw_keys = raw::are_listed(mounts);
     let listing = Listing::of_sources(&scratch.path().join("listed"), mounts).await?;
     let Some(baseline) = baseline else {
         return blocking(move || {
@@ -47,10 +55,18 @@ pub async fn compare_sources(
     let (listed, store, file) = (listing.clone(), blocks.clone(), scratch.path().join("unsure"));
     let (mut changes, unsure) = blocking(move || {
         let unsure = Listing::create(&file)?;
-        Ok((by_listing(&listed, &details, &baseline, &store, &unsure)?, unsure))
+        let mut changes = by_listing(&listed, &details, &baseline, &store, &unsure)?;
+        if let Some((journal, job)) = baseline.raw_keys.as_ref().filter(|_| has_raw_keys) {
+            let reads_all = baseline.copied_by.is_none();
+            let comparison =
+                RawComparison { listing: &listed, journal, job, root: baseline.root, blocks: &store, reads_all };
+            comparison.run(&mut changes, &unsure)?;
+        }
+        Ok((changes, unsure))
     })
     .await?;
 
+    listing.excuse_typed_markers(mounts).await?;
     let mut after = None;
     loop {
         let page = unsure.page(after.as_ref())?;
@@ -92,6 +108,7 @@ fn by_listing(
     let (mut changes, mut added, mut page) = (Changes::default(), 0, Vec::new());
     let mut new = |row: Listed| match row.entry {
         Entry::Directory { .. } => Ok(()),
+        _ if raw_keys::is_raw(&row.path) => Ok(()),
         _ => note(listing, &row.path, FileReason::Added, &mut added),
     };
     let mut rows = Rows::of(listing);

@@ -1,6 +1,7 @@
 //! Compares the contents of two trees, which need not be a source and its copy.
 //!
-//! Invariant: a file counts as equal only after it was read at both ends. Times, modes and empty directories are ignored.
+//! Invariant: a file counts as equal only after it was read at both ends. Times and modes are ignored, and so are
+//! empty directories unless both trees are buckets. Between buckets, every key is compared.
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
@@ -8,9 +9,9 @@ use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use futures::{StreamExt as _, stream};
 
 use super::compare::is_unlisted;
-use crate::backend::Reader;
 use crate::backend::local::blocking;
-use crate::records::listing::{Listed, Listing, OpenMount, Rows};
+use crate::backend::{Reader, raw_keys};
+use crate::records::listing::{Listed, Listing, OpenMount, Rows, raw};
 use crate::{BlockStore, TransferError, read_digest};
 
 const CONCURRENT_FILES: usize = 16;
@@ -33,10 +34,16 @@ pub async fn compare(
 ) -> Result<(u64, Summary), TransferError> {
     let scratch = blocks.scratch()?;
     let files = ["source", "target"].map(|name| scratch.path().join(name));
+    if !are_files {
+        raw::allow([&source.backend, &target.backend]);
+    }
     let (at_source, at_target) = tokio::try_join!(
         Listing::of_sources(&files[0], std::slice::from_ref(source)),
         Listing::of_sources(&files[1], std::slice::from_ref(target)),
     )?;
+    if !target.backend.keeps_attributes() {
+        at_source.excuse_typed_markers(std::slice::from_ref(source)).await?;
+    }
     let source = Tree { backend: &*source.backend, listing: at_source.clone() };
     let target = Tree { backend: &*target.backend, listing: at_target.clone() };
     let only_file = if are_files { at_target.path_after(&RelativePath::root())? } else { None };
@@ -72,11 +79,31 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
     let mut at_target = Rows::of(target);
     while let Some(row) = at_target.next()? {
         let is_extra = !row.entry.is_directory() && at_source.seek(&row.path)?.is_none_or(|it| it.entry.is_directory());
-        if is_extra && source.reported(&row.path)?.is_none() && !is_unlisted(source, &row.path)? {
+        if is_extra
+            && counterpart(source, &row.path, row.size())?.is_none()
+            && source.reported(&row.path)?.is_none()
+            && !is_unlisted(source, &row.path)?
+        {
             source.report(&ReportedFile::new(&row.path, FileReason::Foreign, "only the target has it"))?;
         }
     }
     Ok(())
+}
+
+/// The entry of a listing that stands for the other tree's file or raw key at `path`. An object is a raw key only in the
+/// tree that has a directory of its name, and an empty marker may be a real directory in the other store.
+fn counterpart(listing: &Listing, path: &RelativePath, size: u64) -> Result<Option<Listed>, TransferError> {
+    let file_at = |path: &RelativePath| Ok(listing.get(path)?.filter(|row| !row.entry.is_directory()));
+    if let Some(file) = file_at(path)? {
+        return Ok(Some(file));
+    }
+    match (raw_keys::shadowed_path(path), raw_keys::marked_directory(path)) {
+        (Some(name), _) => file_at(&name),
+        (_, Some(directory)) if size == 0 => {
+            Ok(listing.get(&directory)?.filter(|row| row.entry.is_directory() && !row.tag.0.is_empty()))
+        }
+        _ => listing.get_raw(path.as_str()),
+    }
 }
 
 /// Why the target does not have this file or link of the source at `path`, or why that is unknown.
@@ -87,12 +114,15 @@ async fn difference(
     path: &RelativePath,
 ) -> Result<Option<ReportedFile>, TransferError> {
     let reported = |reason, message: &str| Ok(Some(ReportedFile::new(&row.path, reason, message)));
-    let Some(other) = target.listing.get(path)?.filter(|other| !other.entry.is_directory()) else {
+    let Some(other) = counterpart(&target.listing, path, row.size())? else {
         if is_unlisted(&target.listing, path)? {
             return reported(FileReason::Unreadable, "its directory at the target cannot be listed");
         }
         return reported(FileReason::Missing, "the target does not have it");
     };
+    if other.entry.is_directory() {
+        return Ok(None);
+    }
     if row.size() != other.size() {
         let sizes = format!("it has {} bytes at the source, and {} at the target", row.size(), other.size());
         return reported(FileReason::Different, &sizes);

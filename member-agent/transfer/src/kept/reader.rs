@@ -118,6 +118,10 @@ impl KeptVersion {
         &*self.copy
     }
 
+    pub(crate) fn shared_copy(&self) -> &Arc<dyn Reader> {
+        &self.copy
+    }
+
     fn missing(&self, path: &RelativePath) -> TransferError {
         TransferError::NotFound { op: "read", backend: self.name.clone(), path: path.to_string() }
     }

@@ -381,15 +381,19 @@ impl Journal {
 
     /// The files of a scope that are done, in path order.
     pub(crate) fn done_files<'a>(&'a self, job: &'a str, scope: &'a Scope) -> Cursor<'a, DoneFile> {
-        let all = Cursor::new(None, move |after| {
+        scope.narrow(self.done_files_after(job, None), move |path| self.done_file(job, path))
+    }
+
+    /// The files after `last` that are done, in path order.
+    pub(crate) fn done_files_after<'a>(&'a self, job: &'a str, last: Option<RelativePath>) -> Cursor<'a, DoneFile> {
+        Cursor::new(last, move |after| {
             self.with("read progress", |connection| {
                 let sql = "SELECT path, kind, size, mtime, mode, target, digest, source_tag, target_tag
                            FROM files WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
                 let key = after.map(RelativePath::sort_key).unwrap_or_default();
                 connection.prepare_cached(sql)?.query_map(params![job, key, PAGE as i64], done_file)?.collect()
             })
-        });
-        scope.narrow(all, move |path| self.done_file(job, path))
+        })
     }
 
     pub(crate) fn forget_files(&self, job: &str, paths: &[RelativePath]) -> Result<(), TransferError> {

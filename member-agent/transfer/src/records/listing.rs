@@ -4,6 +4,7 @@ mod cursor;
 mod hash_index;
 pub(crate) mod kept;
 pub(crate) mod partial;
+pub(crate) mod raw;
 mod reported;
 pub(crate) mod scope;
 pub mod tables;
@@ -13,7 +14,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{
     BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Totals, TreeBuilder,
 };
@@ -24,9 +25,10 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
 use self::hash_index::HashIndex;
+use self::raw::record_shadowed;
 use crate::backend::local::blocking;
 use crate::backend::objects::Objects;
-use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag};
+use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag, raw_keys};
 use crate::{BlockStore, Location, TransferError};
 
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
@@ -64,7 +66,8 @@ impl OpenMount {
     /// A path of the dataset as the backend knows it.
     #[must_use]
     pub fn below(&self, path: &RelativePath) -> RelativePath {
-        path.strip_prefix(&self.path).unwrap_or_else(|| path.clone())
+        let below = path.strip_prefix(&self.path).or_else(|| raw_keys::unmounted(&self.path, path));
+        below.unwrap_or_else(|| path.clone())
     }
 }
 
@@ -134,6 +137,8 @@ pub struct Listing {
     hash_index: Option<Arc<HashIndex>>,
     /// Whether buckets are listed with [`Objects::list_described`], which includes metadata.
     takes_metadata: bool,
+    /// Whether the buckets that are being listed into it include their [`raw`] keys.
+    has_raw_keys: bool,
 }
 
 impl Listing {
@@ -191,6 +196,7 @@ impl Listing {
             tracks_changes: false,
             hash_index: None,
             takes_metadata: false,
+            has_raw_keys: false,
         })
     }
 
@@ -260,7 +266,8 @@ impl Listing {
     ) -> BoxFuture<'a, Result<Self, TransferError>> {
         async move {
             let path = file.to_owned();
-            let listing = blocking(move || Self::create(&path)).await?;
+            let listing =
+                Self { has_raw_keys: raw::are_listed(mounts), ..blocking(move || Self::create(&path)).await? };
             listing.receive_all(mounts, detail).await?;
             blocking(move || listing.make_tree().map(|()| listing)).await
         }
@@ -270,7 +277,7 @@ impl Listing {
     /// Lists all mounts again. A listing that was kept is updated in place with the help of the file `scratch`; any other is
     /// replaced by one in that file.
     pub(crate) fn list_again<'a>(
-        self,
+        mut self,
         scratch: &'a Path,
         mounts: &'a [OpenMount],
         detail: Option<Detail>,
@@ -283,7 +290,12 @@ impl Listing {
             let known = self.clone();
             let read = move || known.with("read listing", |connection| HashIndex::read(connection, count as usize));
             let hash_index = Arc::new(blocking(read).await?);
-            let fresh = Self { hash_index: Some(hash_index.clone()), ..Self::create(scratch)? };
+            self.has_raw_keys = raw::are_listed(mounts);
+            let fresh = Self {
+                hash_index: Some(hash_index.clone()),
+                has_raw_keys: self.has_raw_keys,
+                ..Self::create(scratch)?
+            };
             fresh.receive_all(mounts, detail).await?;
             // The listing of a single local directory is already a tree: it has every directory, and no name twice.
             let is_tree = matches!(mounts, [only] if only.path.depth() <= 1 && only.backend.capabilities().is_local);
@@ -363,17 +375,17 @@ impl Listing {
         let (skipped, mount) = (mount.backend.take_skipped(), mount.path.clone());
         blocking(move || {
             for file in skipped {
-                let path = if mount.is_root() { file.path } else { format!("{mount}/{}", file.path) };
+                let path = match raw_keys::mounted(&mount, &file.path) {
+                    Some(raw) => raw.into(),
+                    None if mount.is_root() => file.path,
+                    None => format!("{mount}/{}", file.path),
+                };
                 self.report(&ReportedFile { path, ..file })?;
             }
             let mut rows = Vec::with_capacity(batch.len());
-            for Found { path, entry, tag } in batch {
-                let path = mount.join_path(&path).map_err(|error| TransferError::BadEntry {
-                    backend: mount.to_string(),
-                    name: path.to_string(),
-                    why: error.to_string(),
-                })?;
-                let row = Listed { path, entry, tag, mount: number };
+            for found in batch {
+                let Some(path) = self.place(&mount, &found)? else { continue };
+                let row = Listed { path, entry: found.entry, tag: found.tag, mount: number };
                 if let Some(hash_index) = &self.hash_index {
                     self.note_table(&row)?;
                     if hash_index.mark_seen((row.path.as_str(), columns(&row.entry), &row.tag.0, number as i64)) {
@@ -387,8 +399,20 @@ impl Listing {
         .await
     }
 
+    /// The path in the dataset of an entry of the backend at `mount`; `None` if the entry is left out.
+    fn place(&self, mount: &RelativePath, found: &Found) -> Result<Option<RelativePath>, TransferError> {
+        if raw_keys::is_raw(&found.path) {
+            return self.place_raw(mount, found);
+        }
+        mount.join_path(&found.path).map(Some).map_err(|error| TransferError::BadEntry {
+            backend: mount.to_string(),
+            name: found.path.to_string(),
+            why: error.to_string(),
+        })
+    }
+
     fn insert(&self, rows: &[Listed]) -> Result<(), TransferError> {
-        let conflict = self.with("write listing", |connection| insert(connection, rows))?;
+        let conflict = self.with("write listing", |connection| insert(connection, rows, self.has_raw_keys))?;
         conflict.map_or(Ok(()), |path| Err(TransferError::MountConflict { path }))
     }
 
@@ -399,6 +423,9 @@ impl Listing {
         let mut rows = Rows::of(self);
         let mut last: Option<Listed> = None;
         while let Some(row) = rows.next()? {
+            if raw_keys::is_raw(&row.path) {
+                continue;
+            }
             let is_shadowed =
                 |last: &&Listed| !last.entry.is_directory() && row.path.strip_prefix(&last.path).is_some();
             if let Some(file) = last.as_ref().filter(is_shadowed) {
@@ -406,7 +433,7 @@ impl Listing {
                     return Err(TransferError::MountConflict { path: row.path.to_string() });
                 }
                 self.with("write listing", |connection| {
-                    record_shadowed(connection, file.path.as_str(), file.size().cast_signed())?;
+                    record_shadowed(connection, file, self.has_raw_keys)?;
                     put_directory(connection, &file.path, DIRECTORY_MODE, row.mount)
                 })?;
             }
@@ -555,14 +582,16 @@ pub(crate) fn built(error: BuildError<TransferError>) -> TransferError {
 }
 
 /// Inserts rows. Returns a path that another mount already has, unless that path is a directory in both.
-fn insert(connection: &mut Connection, rows: &[Listed]) -> rusqlite::Result<Option<String>> {
+fn insert(connection: &mut Connection, rows: &[Listed], has_raw_keys: bool) -> rusqlite::Result<Option<String>> {
     let transaction = connection.transaction()?;
     {
         let mut statement = transaction.prepare_cached(
             "INSERT INTO entries (key, path, kind, size, mtime, mode, target, tag, mount)
              VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9) ON CONFLICT DO NOTHING",
         )?;
-        let mut kind_of = transaction.prepare_cached("SELECT kind, size, mount FROM entries WHERE key = ?1")?;
+        let mut existing = transaction.prepare_cached(
+            "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries WHERE key = ?1",
+        )?;
         for row in rows {
             let (kind, size, mtime, mode, target) = columns(&row.entry);
             let key = row.path.sort_key();
@@ -570,16 +599,15 @@ fn insert(connection: &mut Connection, rows: &[Listed]) -> rusqlite::Result<Opti
             let written =
                 statement.execute(params![key, path, kind, size, mtime, mode, target, row.tag.0, row.mount as i64])?;
             if written == 0 {
-                let (old_kind, old_size, old_mount): (i64, i64, i64) =
-                    kind_of.query_row([&key], |row| row.try_into())?;
-                match (old_kind == DIRECTORY, kind == DIRECTORY) {
+                let old = existing.query_row([&key], listed)?;
+                match (old.entry.is_directory(), kind == DIRECTORY) {
                     (true, true) => {}
-                    _ if old_mount != row.mount as i64 => return Ok(Some(row.path.to_string())),
+                    _ if old.mount != row.mount => return Ok(Some(row.path.to_string())),
                     // The file was listed twice, because it was replaced during the listing.
                     (false, false) => {}
-                    (true, false) => record_shadowed(&transaction, path, size)?,
+                    (true, false) => record_shadowed(&transaction, row, has_raw_keys)?,
                     (false, true) => {
-                        record_shadowed(&transaction, path, old_size)?;
+                        record_shadowed(&transaction, &old, has_raw_keys)?;
                         put_row(&transaction, row)?;
                     }
                 }
@@ -605,15 +633,6 @@ fn put_row(connection: &Connection, Listed { path, entry, tag, mount }: &Listed)
         .prepare_cached("REPLACE INTO entries VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)")?
         .execute(values)?;
     Ok(())
-}
-
-/// Reports an object that is hidden by a directory of the same name. An empty object is not reported, because it is
-/// just another tool's marker for the directory.
-fn record_shadowed(connection: &Connection, path: &str, size: i64) -> rusqlite::Result<()> {
-    if size == 0 {
-        return Ok(());
-    }
-    put_reported(connection, &ReportedFile::new(path, FileReason::Unsupported, "a directory has the same name"))
 }
 
 fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {

@@ -22,6 +22,7 @@ use crate::file_report::FileReason;
 use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
 use crate::locations::has_given_patterns;
+use crate::own_names::RAW_KEYS;
 use crate::place::is_within;
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -238,11 +239,13 @@ struct ForeignPaths {
 /// that were excluded when the mirror was last the source. `None` if there are too many paths to exclude.
 fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPaths> {
     let is_whole = result.files.count(FileReason::Foreign) <= result.foreign.len() as u64;
+    // Directory markers and keys that are no paths are in no version, so they need no pattern.
+    let foreign = result.foreign.iter().filter(|path| !is_within(path, RAW_KEYS)).cloned();
     let Some(earlier) = earlier else {
-        return is_whole.then(|| ForeignPaths { excluded: result.foreign.clone(), included: Vec::new() });
+        return is_whole.then(|| ForeignPaths { excluded: foreign.collect(), included: Vec::new() });
     };
     let (mut excluded, included): (Vec<String>, Vec<String>) =
-        result.foreign.iter().cloned().partition(|path| earlier.iter().any(|it| is_within(path, it)));
+        foreign.partition(|path| earlier.iter().any(|it| is_within(path, it)));
     let may_remain = |path: &&String| !is_whole || included.iter().any(|it| is_within(path, it));
     if !is_whole {
         excluded.clear();

@@ -76,6 +76,7 @@ struct Properties {
 impl From<Blob> for Object {
     fn from(Blob { name, properties, metadata, .. }: Blob) -> Self {
         let is_marked = metadata.iter().any(|(name, value)| name.eq_ignore_ascii_case(IS_FOLDER) && value == "true");
+        let is_marked = is_marked && !name.ends_with('/');
         let mut object = Self {
             key: name,
             version: unquoted(&properties.etag),
@@ -104,7 +105,7 @@ struct Upload {
 
 fn object(key: &str, reply: &Reply) -> Object {
     let object = Object::from_headers(key, reply, &AZURE);
-    let is_marked = reply.header("x-ms-meta-hdi_isfolder") == Some("true") && object.size == 0;
+    let is_marked = reply.header("x-ms-meta-hdi_isfolder") == Some("true") && object.size == 0 && !key.ends_with('/');
     Object {
         is_directory: is_marked || reply.header("x-ms-resource-type") == Some("directory"),
         is_restoring: reply.header("x-ms-archive-status").is_some(),

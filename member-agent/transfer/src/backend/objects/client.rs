@@ -231,6 +231,7 @@ impl<'a> Request<'a> {
 
     fn creating_in(mut self, own_class: Option<&str>, is_file: bool) -> Self {
         let Client { options, dialect, prefix, .. } = self.client;
+        let is_file = is_file && !self.path.ends_with('/');
         if let Some(class) = own_class.filter(|_| options.keeps_classes).or(options.storage_class.as_deref())
             && (!is_archive(class) || (is_file && !own_names::has_prefix(prefix) && !own_names::has_prefix(self.path)))
         {
@@ -396,12 +397,21 @@ impl<'a> Request<'a> {
         let current = || client.current.lock().unwrap_or_else(PoisonError::into_inner);
         let (bucket, endpoint, dialect) = (&client.bucket, &client.route.account.endpoint, client.dialect);
         let (mut corrections, mut may_renew) = (0, true);
+        let has_dots = self.url.split('?').take(1).any(has_dot_segment);
+        // S3 decodes a key's slashes before it checks the signature. Some other stores check the path as it was sent.
+        let mut signs_escaped = false;
         loop {
             let route = current().clone();
             let mut parts = self.parts(&route.url, with_crc)?;
+            if signs_escaped {
+                self.escape_slashes(&mut parts)?;
+            }
             let signed = route.account.signer.sign(op, &mut parts).await?;
             if client.has_custom_domain {
                 parts.uri = self.parts(endpoint, with_crc)?.uri;
+            }
+            if has_dots && (client.has_custom_domain || !signs_escaped) {
+                self.escape_slashes(&mut parts)?;
             }
             let request = http::Request::from_parts(parts, self.body.clone());
             let mut reply = client.connection.transmit(op, path, request, self.limit, self.expected).await?;
@@ -422,7 +432,17 @@ impl<'a> Request<'a> {
                 corrections += 1;
                 continue;
             }
+            if has_dots && !signs_escaped && reply.status == StatusCode::FORBIDDEN {
+                signs_escaped = true;
+                continue;
+            }
             let error = Failed { op, backend: &client.name, bucket, endpoint, path, dialect }.with(&reply);
+            if has_dots
+                && matches!(&error, TransferError::CredentialsRefused { code, .. } if code == "SignatureDoesNotMatch")
+            {
+                // The store or a proxy has normalized the path, which says nothing about the credentials.
+                return Err(client.bad_entry(path, DOT_SEGMENT));
+            }
             let is_refused = matches!(error, TransferError::CredentialsRefused { .. });
             if !(is_refused && std::mem::take(&mut may_renew) && route.account.signer.refused(&signed)) {
                 return Err(error);
@@ -430,10 +450,19 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// Escapes the slashes of a key with `.` or `..` as a component, which the HTTP client would otherwise resolve.
+    fn escape_slashes(&self, parts: &mut Parts) -> Result<(), TransferError> {
+        let plain = self.url.split('?').next().unwrap_or_default();
+        let uri = parts.uri.to_string();
+        let (before_query, query) = uri.split_at(uri.find('?').unwrap_or(uri.len()));
+        let key = plain.strip_prefix('/').map(|key| key.replace('/', "%2F")).filter(|key| !has_dot_segment(key));
+        let escaped = before_query.strip_suffix(plain).zip(key).map(|(bucket, key)| format!("{bucket}/{key}{query}"));
+        parts.uri =
+            escaped.and_then(|uri| uri.parse().ok()).ok_or_else(|| self.client.bad_entry(self.path, DOT_SEGMENT))?;
+        Ok(())
+    }
+
     fn parts(&self, bucket_url: &str, with_crc: bool) -> Result<Parts, TransferError> {
-        if self.url.split('?').take(1).any(has_dot_segment) {
-            return Err(self.client.bad_entry(self.path, DOT_SEGMENT));
-        }
         let url = match &self.client.options.user_project {
             _ if self.url.starts_with('/') => [bucket_url, &self.url].concat(),
             // The JSON API of GCS takes the billing project as a query parameter.

@@ -1,7 +1,7 @@
 //! Lists and removes everything below a prefix.
 //!
-//! Keys may come in any order. A bucket is shared with other writers: a key that is not a valid path is skipped and
-//! reported, an object that vanishes is left out, and one that is replaced is listed as it is now.
+//! Keys may come in any order. A bucket is shared with other writers: a key that is not a valid path is reported or
+//! listed as a [raw key](super::raw), an object that vanishes is left out, and one that is replaced is listed as it is now.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -132,7 +132,7 @@ impl Objects {
             if !any.load(Ordering::Relaxed) {
                 any.store(!is_hidden(&object.key), Ordering::Relaxed);
             }
-            self.listed(object, wanted)
+            self.entries_of(object, wanted)
         };
         futures::try_join!(list, forward(receiver, entry_of, found))?;
         Ok(any.into_inner())
@@ -173,7 +173,7 @@ impl Objects {
             }
         };
         if object.is_directory || below.ends_with('/') {
-            if has_modes && object.size > 0 {
+            if below.ends_with('/') && object.size > 0 && !self.has_raw_keys() {
                 self.skipped.record(below, "its key ends in `/` but it holds data");
             }
             let mode = if wanted == Wanted::Only(Detail::Full) { self.directory_mode(&path).await? } else { None };
@@ -181,6 +181,16 @@ impl Objects {
             let tag = Tag(format!("{}@{}", object.version, object.modified_ns));
             return Ok(Some(Found { path, entry: Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) }, tag }));
         }
+        self.listed_file(path, object, wanted).await
+    }
+
+    /// The entry for a listed object that is no directory; `None` if it has vanished.
+    pub(super) async fn listed_file(
+        &self,
+        path: RelativePath,
+        object: Object,
+        wanted: Wanted,
+    ) -> Result<Option<Found>, TransferError> {
         if object.has_class {
             self.has_classes.store(true, Ordering::Relaxed);
         }
@@ -208,7 +218,7 @@ impl Objects {
         Ok(Some(Found { path, entry, tag: object.tag() }))
     }
 
-    /// Removes all objects below the prefix. A key that no request can name fails the call, but only after the other
+    /// Removes all objects below the prefix. A key that no request can name safely fails the call, but only after the other
     /// objects are removed.
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
         let mut cursor = Some(String::new());
@@ -218,7 +228,7 @@ impl Objects {
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
-                if has_dot_segment(&key) && !self.dialect.deletes_dot_segments {
+                if has_dot_segment(&key) && !self.dialect.deletes_dot_segments && !self.keeps_dot_segments().await? {
                     left.get_or_insert(key);
                 } else if is_directory || key.ends_with('/') {
                     directories.push(key)

@@ -14,6 +14,7 @@ use super::client::Client;
 use super::dialects::{self, Addressing, Dialect};
 use super::gcs::Gcs;
 use super::options::Options;
+use super::raw::RawKeys;
 use super::route::Route;
 use super::s3::S3;
 use super::service::Service;
@@ -87,6 +88,7 @@ impl Objects {
             has_listed_metadata: location.has_listed_metadata()?,
             charged_bytes: AtomicU64::new(0),
             has_classes: AtomicBool::new(false),
+            raw_keys: RawKeys::new(&location.context),
             skipped: SkipLog::default(),
             selector: Selector::of(location)?,
         })

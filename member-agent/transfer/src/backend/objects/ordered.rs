@@ -8,7 +8,7 @@ use super::Objects;
 use super::types::Wanted;
 use crate::TransferError;
 use crate::backend::key_ranges::KeyRange;
-use crate::backend::{Detail, Found};
+use crate::backend::{Detail, Found, raw_keys};
 
 pub(crate) struct OrderedPage {
     /// The objects that a whole listing would have as readable files, as far as this page proves it.
@@ -38,7 +38,9 @@ impl Objects {
             files.extend(self.listed(object, Wanted::Only(Detail::Tags)).await?);
         }
         let skipped: HashSet<String> = self.skipped.take().into_iter().map(|file| file.path).collect();
-        files.retain(|found| !found.entry.is_directory() && !skipped.contains(found.path.as_str()));
+        files.retain(|found| {
+            !found.entry.is_directory() && !raw_keys::is_raw(&found.path) && !skipped.contains(found.path.as_str())
+        });
         Ok(Some(OrderedPage {
             files,
             last_key: keys.last().map(|key| self.client.below(key).to_owned()),

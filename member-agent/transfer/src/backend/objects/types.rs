@@ -1,6 +1,6 @@
 //! What a store's responses say about objects.
 
-use fluvial_base::manifest::File;
+use fluvial_base::manifest::{DIRECTORY_MODE, File};
 use jiff::Timestamp;
 
 use super::dialects::Dialect;
@@ -100,7 +100,9 @@ impl Object {
 
     pub(super) fn file(&self) -> File {
         let mtime_ns = self.mtime.as_deref().and_then(parse_seconds).unwrap_or(self.modified_ns);
-        File { size: self.size, mtime_ns, mode: self.permissions().unwrap_or(DEFAULT_MODE), digest: None }
+        // The mode of a marker's copy is the mode of its directory.
+        let default_mode = if self.key.ends_with('/') { DIRECTORY_MODE } else { DEFAULT_MODE };
+        File { size: self.size, mtime_ns, mode: self.permissions().unwrap_or(default_mode), digest: None }
     }
 
     pub(super) fn tag(&self) -> Tag {

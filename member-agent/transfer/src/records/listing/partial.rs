@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use fluvial_base::manifest::{DIRECTORY_MODE, RelativePath};
+use fluvial_base::own_names::RAW_KEYS;
 use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
-use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, put_directory};
+use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, put_directory, raw};
 use crate::TransferError;
-use crate::backend::LISTING_QUEUE;
 use crate::backend::local::{EXACT, blocking};
+use crate::backend::{LISTING_QUEUE, raw_keys};
 
 /// Up to this many prefixes are listed one by one, even if a full listing has fewer pages.
 const FEW_PREFIXES: usize = 8;
@@ -85,7 +86,7 @@ impl Listing {
         if requests > FEW_PREFIXES && !self.has_more_than((requests * PAGE) as u64)? {
             return Ok(None);
         }
-        let listing = Self::create(file)?;
+        let listing = Self { has_raw_keys: raw::are_listed(mounts), ..Self::create(file)? };
         for (number, mount) in mounts.iter().enumerate() {
             let top = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
             if prefixes.iter().any(|prefix| top.starts_with(start_of(prefix))) {
@@ -111,6 +112,17 @@ impl Listing {
         mounts: &[OpenMount],
     ) -> Result<bool, TransferError> {
         let is_folder = |row: &Listed| mounts.get(row.mount).is_some_and(|mount| mount.backend.capabilities().is_local);
+        let mut raw_prefixes = Vec::new();
+        if raw::are_listed(mounts) {
+            for prefix in prefixes {
+                // Such a prefix would also cover the rows of raw keys that were not listed.
+                let covers_raw = RAW_KEYS.starts_with(prefix) || prefix.starts_with(RAW_KEYS);
+                if covers_raw || self.is_below_shadowed(directories_above(prefix).next())? {
+                    return Ok(false);
+                }
+                raw_prefixes.push(raw_keys::prefix_of(prefix));
+            }
+        }
         for above in prefixes.iter().flat_map(|prefix| directories_above(start_of(prefix))) {
             let is_listed = fresh.get(&above)?.is_some();
             let is_wrong =
@@ -133,7 +145,7 @@ impl Listing {
             ))?;
             let mut clear =
                 connection.prepare("DELETE FROM main.reported WHERE substr(path || '/', 1, length(?1)) = ?1")?;
-            for prefix in prefixes {
+            for prefix in prefixes.iter().chain(&raw_prefixes) {
                 remove.execute(bounds(prefix))?;
                 clear
                     .execute([prefix.strip_suffix(EXACT).map_or_else(|| prefix.clone(), |path| format!("{path}/"))])?;

@@ -7,6 +7,7 @@ use rusqlite::types::Type;
 use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Listing, built, put_reported};
+use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
 impl Listing {
@@ -107,11 +108,16 @@ impl Listing {
         let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
         let written = self.with(OP, |connection| {
             let mut statement = connection.prepare("SELECT * FROM reported ORDER BY path")?;
-            let files = statement.query_map([], reported_file)?.map(|file| file.map_err(failed));
+            let files = statement.query_map([], reported_file)?.map(|file| file.map(with_key).map_err(failed));
             Ok(file_report::write(files, |_, bytes| blocks.put(&bytes).map(drop)))
         })?;
         Ok(written.map_err(built)?.unwrap_or_default())
     }
+}
+
+/// Names a raw key as its bucket does.
+fn with_key(file: ReportedFile) -> ReportedFile {
+    ReportedFile { path: raw_keys::key_of(&file.path).unwrap_or(file.path), ..file }
 }
 
 fn reported_file(row: &Row<'_>) -> rusqlite::Result<ReportedFile> {

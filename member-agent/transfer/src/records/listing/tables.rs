@@ -7,6 +7,7 @@ use fluvial_base::manifest::{Entry, RelativePath};
 
 use super::{Listed, Listing, Rows};
 use crate::TransferError;
+use crate::backend::raw_keys;
 use crate::records::table_formats::metadata::described_directory;
 use crate::records::table_formats::{Commit, DELTA, ICEBERG, Role, table_path};
 
@@ -85,7 +86,7 @@ impl Listing {
 
     /// Records the table that a row belongs to if the row is a commit, and records whether the row is a metadata file.
     pub(super) fn note_table(&self, row: &Listed) -> Result<(), TransferError> {
-        if row.entry.is_directory() {
+        if row.entry.is_directory() || raw_keys::is_raw(&row.path) {
             return Ok(());
         }
         if described_directory(&row.path).is_some() {

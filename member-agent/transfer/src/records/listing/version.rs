@@ -54,6 +54,12 @@ impl Listing {
                     Some(there) => (row.tag, row.mount) = (there.tag, there.mount),
                     None => row.mount = Listed::NOWHERE,
                 }
+            } else if row.entry.is_directory()
+                && let Some(there) = found.seek(&row.path)?.filter(|there| there.entry.is_directory())
+            {
+                // The tag shows whether the directory has a marker.
+                row.tag = there.tag;
+                row.mount = there.mount;
             }
             version.note_table(&row)?;
             page.push(row);

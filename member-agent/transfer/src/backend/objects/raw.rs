@@ -1,0 +1,286 @@
+//! Lists the [`raw_keys`] of a bucket, and finds out which of them a store keeps as they are.
+//!
+//! Stores that are built on file systems refuse some keys, and change others without an error: they store `/a` or
+//! `b/../a` as `a`, or stop listing `a/b` once `a` exists. Writing such a key would destroy another object, so each
+//! [`Shape`] of key is first tried with a probe.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use fluvial_base::manifest::RelativePath;
+
+use super::Objects;
+use super::checksum::Payload;
+use super::names::padded;
+use super::s3::listing::shows_restores;
+use super::types::{Object, Wanted};
+use crate::TransferError;
+use crate::access::context::TransferContext;
+use crate::backend::attributes::Attributes;
+use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
+use crate::backend::key_ranges::KeyRange;
+use crate::backend::raw_keys;
+use crate::backend::types::{Found, PROBE, is_hidden};
+
+/// How long the result of a probe is trusted. It expires because the server behind an address may be replaced.
+const VALIDITY: Duration = Duration::from_hours(1);
+
+/// A property of keys that not every store allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Shape {
+    Marker,
+    MarkerWithData,
+    DoubleSlash,
+    LeadingSlash,
+    Dots,
+    BesideDirectory,
+}
+
+impl Shape {
+    /// The shapes of a whole key, which includes the prefix.
+    fn of(key: &str, size: u64, is_shadowed: bool) -> impl Iterator<Item = Self> + use<> {
+        let shapes = [
+            (Self::LeadingSlash, key.starts_with('/')),
+            (Self::DoubleSlash, key.contains("//")),
+            (Self::Dots, has_dot_segment(key)),
+            (Self::MarkerWithData, key.ends_with('/') && size > 0),
+            (Self::Marker, key.ends_with('/')),
+            (Self::BesideDirectory, is_shadowed),
+        ];
+        shapes.into_iter().filter_map(|(shape, applies)| applies.then_some(shape))
+    }
+
+    /// The keys of the probe, with `@` for its name. Whatever a store makes of them stays below the prefix.
+    const fn probes(self) -> &'static [&'static str] {
+        match self {
+            Self::Marker => &["@/", "@/@"],
+            Self::MarkerWithData => &["@/"],
+            Self::DoubleSlash => &["@//@"],
+            Self::LeadingSlash => &["/@"],
+            Self::Dots => &["@/./@", "@/../@"],
+            Self::BesideDirectory => &["@/@", "@"],
+        }
+    }
+
+    const fn description(self) -> &'static str {
+        match self {
+            Self::Marker => "directory markers",
+            Self::MarkerWithData => "data under a key that ends with `/`",
+            Self::DoubleSlash => "keys with `//`",
+            Self::LeadingSlash => "keys that begin with `/`",
+            Self::Dots => "keys with `.` or `..` between slashes",
+            Self::BesideDirectory => "an object beside a directory of the same name",
+        }
+    }
+}
+
+/// What a store does with a raw key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Support {
+    Kept,
+    /// The store has real directories, which take the place of markers.
+    AsDirectory,
+    /// The key must not be written, for this reason.
+    Refused(String),
+}
+
+/// The recent results of probes, by the URL of the prefix.
+#[derive(Default)]
+struct Probed(Mutex<HashMap<(String, Shape), (Instant, Support)>>);
+
+/// A backend's state for raw keys.
+pub(super) struct RawKeys {
+    are_allowed: AtomicBool,
+    probed: Arc<Probed>,
+}
+
+impl RawKeys {
+    pub(super) fn new(context: &TransferContext) -> Self {
+        Self { are_allowed: AtomicBool::new(false), probed: context.state() }
+    }
+}
+
+impl Objects {
+    /// From now on, listings include the raw keys, and their paths name them. No other backend turns a path into
+    /// another key, so a path that a user gives cannot reach such a key.
+    pub(crate) fn allow_raw_keys(&self) {
+        self.raw_keys.are_allowed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_raw_keys(&self) -> bool {
+        self.raw_keys.are_allowed.load(Ordering::Relaxed)
+    }
+
+    /// The raw key below the prefix that a path stands for.
+    pub(super) fn raw_key(&self, path: &RelativePath) -> Option<String> {
+        if self.has_raw_keys() { raw_keys::key_of(path) } else { None }
+    }
+
+    /// The entries of a listed object: the one in the tree, and its raw key. A marker has both.
+    pub(super) async fn entries_of(&self, object: Object, wanted: Wanted) -> Result<[Option<Found>; 2], TransferError> {
+        let Some(path) = self.raw_path(&object) else { return Ok([self.listed(object, wanted).await?, None]) };
+        let below = self.client.below(&object.key);
+        let name =
+            if self.dialect.has_directory_modes { below.strip_suffix('/') } else { Some(below.trim_end_matches('/')) };
+        let mut directory = None;
+        if name.and_then(raw_keys::in_tree).is_some() {
+            let Object { key, version, modified_ns, .. } = &object;
+            let marker =
+                Object { key: key.clone(), version: version.clone(), modified_ns: *modified_ns, ..Object::default() };
+            directory = self.listed(marker, wanted).await?;
+        }
+        // An empty object is copied without being read, so it need not be restored.
+        let archive = object.archive.clone().filter(|_| object.size > 0);
+        Ok([directory, self.listed_file(path, Object { archive, ..object }, wanted).await?])
+    }
+
+    /// The path of an object that is listed as a raw key. Only the whole listing shows which other objects have the
+    /// name of a directory.
+    fn raw_path(&self, object: &Object) -> Option<RelativePath> {
+        let below = self.client.below(&object.key);
+        let is_raw = self.has_raw_keys()
+            && !below.is_empty()
+            && !object.is_directory
+            && raw_keys::in_tree(below).is_none()
+            && !is_hidden(below)
+            && (self.dialect.has_padded_keys || padded(&object.key).is_none())
+            && self.selector.selects_key(below);
+        if is_raw { raw_keys::path_of(below) } else { None }
+    }
+
+    /// What this store would do with a raw key of this size. Unless `may_probe` is set, nothing is written, and a shape
+    /// that has not been tried counts as kept.
+    pub(crate) async fn support_of(
+        &self,
+        path: &RelativePath,
+        size: u64,
+        may_probe: bool,
+    ) -> Result<Support, TransferError> {
+        let key = self.key(path);
+        let refusal = match key.as_str() {
+            "." | ".." => Some("no URL can name this key"),
+            // A listing of such a store would show the key as a directory that the source does not have.
+            _ if key.ends_with("//") && !self.dialect.has_directory_modes => {
+                Some("this kind of store does not allow a name that ends with `//`")
+            }
+            _ => (self.dialect.refuses)(&key),
+        };
+        if let Some(why) = refusal {
+            return Ok(Support::Refused(why.to_owned()));
+        }
+        for shape in Shape::of(&key, size, raw_keys::shadowed_path(path).is_some()) {
+            let support = self.support_of_shape(shape, may_probe).await?;
+            if support != Support::Kept {
+                return Ok(support);
+            }
+        }
+        Ok(Support::Kept)
+    }
+
+    /// Whether an object has the metadata of a copied file. The marker that a copy writes for a directory has no time.
+    pub(crate) async fn is_copied_key(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let object = unless_refused(self.service.stat(&self.key(path)).await)?;
+        Ok(object.is_some_and(|object| object.mtime.is_some() && object.permissions().is_some()))
+    }
+
+    /// Why no request reaches a listed raw key, if it has `.` or `..` as a component and that is so.
+    pub(crate) async fn why_unreachable(&self, path: &RelativePath) -> Option<&'static str> {
+        let key = self.key(path);
+        let is_unreachable =
+            has_dot_segment(&key) && matches!(self.service.stat(&key).await, Err(TransferError::BadEntry { .. }));
+        is_unreachable.then_some(DOT_SEGMENT)
+    }
+
+    /// Whether a request for a key with `.` or `..` as a component reaches exactly that key.
+    pub(super) async fn keeps_dot_segments(&self) -> Result<bool, TransferError> {
+        Ok(self.support_of_shape(Shape::Dots, true).await? == Support::Kept)
+    }
+
+    async fn support_of_shape(&self, shape: Shape, may_probe: bool) -> Result<Support, TransferError> {
+        // AWS keeps every key. Whether dots reach it also depends on the proxies on the way.
+        if shape != Shape::Dots && self.dialect.s3_api.is_some() && shows_restores(&self.client) {
+            return Ok(Support::Kept);
+        }
+        let probed = || self.raw_keys.probed.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entry = (format!("{}/{}", self.client.route.url, self.client.prefix), shape);
+        let known = probed().get(&entry).filter(|(time, _)| time.elapsed() < VALIDITY).cloned();
+        if let Some((_, support)) = known {
+            return Ok(support);
+        } else if !may_probe {
+            return Ok(Support::Kept);
+        }
+        let support = Box::pin(self.probe_shape(shape)).await?;
+        probed().retain(|_, (time, _)| time.elapsed() < VALIDITY);
+        probed().insert(entry, (Instant::now(), support.clone()));
+        Ok(support)
+    }
+
+    /// Writes the probes of a shape, looks whether the store lists them as they were written, and deletes them.
+    async fn probe_shape(&self, shape: Shape) -> Result<Support, TransferError> {
+        let prefix = &self.client.prefix;
+        let name = format!("{PROBE}{:016x}", shape as u64 + 1);
+        let what = shape.description();
+        let keys: Vec<_> =
+            shape.probes().iter().map(|probe| format!("{prefix}{}", probe.replace('@', &name))).collect();
+        // The delete is tried first, so that credentials which cannot delete leave nothing behind.
+        match self.service.delete(&format!("{prefix}{name}")).await {
+            // A marker replaces no other object, and the end of the pass shows whether the store has kept it.
+            Err(TransferError::Denied { .. } | TransferError::Refused { .. }) if shape == Shape::Marker => {
+                return Ok(Support::Kept);
+            }
+            Err(TransferError::Denied { .. } | TransferError::Refused { .. }) => {
+                return Ok(Support::Refused(format!(
+                    "the test whether the target keeps {what} needs the right to delete"
+                )));
+            }
+            deleted => deleted?,
+        }
+        let data = if shape == Shape::Marker { Bytes::new() } else { Bytes::from_static(b"1") };
+        let size = data.len() as u64;
+        let payload = Payload::of(data, None);
+        for key in &keys {
+            unless_refused(self.service.put(key, &Attributes::default(), &payload).await)?;
+        }
+        let start = if shape == Shape::LeadingSlash { format!("/{name}") } else { format!("{prefix}{name}") };
+        let listed = unless_refused(self.objects_beginning_with(&start).await)?.unwrap_or_default();
+        // A store may have changed the keys, or made directories for them.
+        let others = listed.iter().rev().map(|object| &object.key).filter(|key| !keys.contains(key));
+        let written: Vec<&String> = keys.iter().rev().chain(others).collect();
+        for key in written {
+            unless_refused(self.service.delete(key).await)?;
+        }
+
+        let is_listed = |key: &String| listed.iter().any(|it| it.key == *key && it.size == size && !it.is_directory);
+        Ok(if keys.iter().all(is_listed) {
+            Support::Kept
+        } else if shape == Shape::Marker && listed.iter().any(|object| object.is_directory) {
+            Support::AsDirectory
+        } else {
+            Support::Refused(format!("the target's store does not keep {what}"))
+        })
+    }
+
+    async fn objects_beginning_with(&self, start: &str) -> Result<Vec<Object>, TransferError> {
+        let mut range = KeyRange::all(start);
+        let mut objects = Vec::new();
+        loop {
+            let page = self.page(range.clone(), self.dialect.page).await?;
+            objects.extend(page.objects);
+            if page.next.is_empty() {
+                return Ok(objects);
+            }
+            range.token = page.next;
+        }
+    }
+}
+
+/// Turns the refusal of a request into `None`. An outage or a full store says nothing about the key, and remains an error.
+fn unless_refused<T>(result: Result<T, TransferError>) -> Result<Option<T>, TransferError> {
+    match result {
+        Err(error) if error.is_transient() || matches!(error, TransferError::NoSpace { .. }) => Err(error),
+        result => Ok(result.ok()),
+    }
+}

@@ -1,0 +1,84 @@
+//! Finds the [`raw_keys`] of sources that have changed since they were copied. No manifest has them, so the journal of
+//! the copy is their baseline.
+
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{Item, RelativePath, Root, lookup};
+use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::transfer::Changes;
+
+use crate::backend::{Detail, raw_keys};
+use crate::records::listing::raw::EMPTY_SHADOWED;
+use crate::records::listing::{Listed, Listing};
+use crate::{BlockStore, Journal, TransferError};
+
+const UNRECORDED: &str = "this agent has no record that the key was copied";
+
+/// Compares the raw keys of a listing with the journal of a copy.
+pub(super) struct RawComparison<'a> {
+    pub(super) listing: &'a Listing,
+    pub(super) journal: &'a Journal,
+    pub(super) job: &'a str,
+    /// The version that was copied.
+    pub(super) root: Root,
+    pub(super) blocks: &'a BlockStore,
+    /// Whether a key is read even if its revision is the recorded one.
+    pub(super) reads_all: bool,
+}
+
+impl RawComparison<'_> {
+    /// Counts and reports the keys that can be judged without a request. The others go to `unsure`, with the entries
+    /// that they should have.
+    pub(super) fn run(&self, changes: &mut Changes, unsure: &Listing) -> Result<(), TransferError> {
+        let mut page = self.listing.raw_page(None)?;
+        while let Some(last) = page.last() {
+            let mut to_read = Vec::new();
+            for row in &page {
+                match self.journal.done_file(self.job, &row.path)? {
+                    None => self.unrecorded(row, changes)?,
+                    Some(done) if !self.reads_all && done.source_tag == row.revision(Detail::Tags) => {
+                        changes.unchanged += 1
+                    }
+                    Some(done) => {
+                        let expected = Listed { entry: done.entry, ..row.clone() };
+                        if expected.size() == row.size() {
+                            to_read.push(expected);
+                        } else {
+                            self.note(&row.path, FileReason::Changed, &mut changes.changed)?;
+                        }
+                    }
+                }
+            }
+            unsure.put(&to_read)?;
+            page = self.listing.raw_page(Some(&last.path))?;
+        }
+
+        let mut recorded = self.journal.done_files_after(self.job, RelativePath::parse(RAW_KEYS).ok());
+        while let Some(done) = recorded.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
+            if self.listing.get(&done.path)?.is_none() {
+                self.note(&done.path, FileReason::Removed, &mut changes.removed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Judges a key that was not copied as a raw key: it is new, it was left out, or another agent made the copy.
+    fn unrecorded(&self, row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
+        let Some(directory) = raw_keys::marked_directory(&row.path).filter(|_| row.size() == 0) else {
+            // A copy in a folder may have left out such an object as the marker of its directory.
+            let may_be_marker = row.size() == 0 && raw_keys::shadowed_path(&row.path).is_some();
+            let why = if may_be_marker { EMPTY_SHADOWED } else { UNRECORDED };
+            return self.listing.leave_out_raw(&row.path, why);
+        };
+        // A plain marker may have been copied as a directory. The record of a directory has a tag if it had a marker.
+        let is_known = match self.journal.done_file(self.job, &directory)? {
+            Some(done) if done.entry.is_directory() => !done.source_tag.0.is_empty(),
+            _ => matches!(lookup(self.root, &directory, &self.blocks.getter()), Ok(Some(Item::Directory { .. }))),
+        };
+        if is_known { Ok(()) } else { self.note(&row.path, FileReason::Added, &mut changes.added) }
+    }
+
+    fn note(&self, path: &RelativePath, reason: FileReason, count: &mut u64) -> Result<(), TransferError> {
+        *count += 1;
+        self.listing.report(&ReportedFile::new(path, reason, ""))
+    }
+}

@@ -1,0 +1,210 @@
+//! The [`raw_keys`] in a listing. They are rows of files without directories above them, and lie together in path order.
+
+use std::sync::Arc;
+
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::own_names::RAW_KEYS;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use rusqlite::{Connection, params};
+
+use super::{Listed, Listing, OpenMount, PAGE, put_reported, put_row};
+use crate::TransferError;
+use crate::backend::objects::Objects;
+use crate::backend::{Found, Reader, Tag, raw_keys};
+
+const SHADOWED: &str = "a directory has the same name";
+pub(crate) const EMPTY_SHADOWED: &str = "a directory has the same name as this empty object";
+/// The content types with which other tools mark an empty object without a final slash as a directory.
+const DIRECTORY_TYPES: [&str; 2] = ["application/x-directory", "httpd/unix-directory"];
+const CONCURRENT_LOOKUPS: usize = 32;
+
+/// The SQL condition for the rows of raw keys in a table with the column `key`, which takes [`bounds`] as parameters.
+pub(crate) const WITHIN: &str = "key > ?1 AND key < ?2";
+
+pub(crate) fn bounds() -> [Vec<u8>; 2] {
+    [0, 1].map(|byte| [RAW_KEYS.as_bytes(), &[byte]].concat())
+}
+
+/// Whether the listings of these mounts include raw keys.
+pub(crate) fn are_listed(mounts: &[OpenMount]) -> bool {
+    mounts.iter().any(|mount| Objects::behind(&*mount.backend).is_some_and(Objects::has_raw_keys))
+}
+
+/// Makes all the backends list their raw keys, unless one of them is no bucket that this machine reaches directly.
+pub(crate) fn allow<'a>(backends: impl IntoIterator<Item = &'a Arc<dyn Reader>>) {
+    let buckets: Option<Vec<_>> = backends.into_iter().map(|backend| Objects::behind(&**backend)).collect();
+    buckets.into_iter().flatten().for_each(Objects::allow_raw_keys);
+}
+
+/// The name under which a raw key that is left out is reported: the key, as in a listing without raw keys. A key that
+/// looks like an escaped path stays escaped, because a stored report decodes those.
+fn name_in_report(path: &RelativePath) -> String {
+    raw_keys::key_of(path).filter(|key| !raw_keys::is_raw(key)).unwrap_or_else(|| path.to_string())
+}
+
+/// Takes an object out of the tree, because a directory has the same name. It becomes a raw key if the listing has
+/// those, and is reported otherwise.
+pub(super) fn record_shadowed(connection: &Connection, file: &Listed, has_raw_keys: bool) -> rusqlite::Result<()> {
+    let Some(path) = raw_keys::path_of(file.path.as_str()).filter(|_| has_raw_keys) else {
+        let why = if file.size() == 0 { EMPTY_SHADOWED } else { SHADOWED };
+        return put_reported(connection, &ReportedFile::new(&file.path, FileReason::Unsupported, why));
+    };
+    // What was reported about the object does not concern the directory.
+    let sql = "UPDATE OR REPLACE reported SET path = ?2 WHERE path = ?1";
+    connection.prepare_cached(sql)?.execute([file.path.as_str(), path.as_str()])?;
+    put_row(connection, &Listed { path, ..file.clone() })
+}
+
+impl Listing {
+    /// The path in the dataset of an entry whose path in its mount is raw. Without raw keys, it is the real name of a
+    /// file, which is reported and left out.
+    pub(super) fn place_raw(&self, mount: &RelativePath, found: &Found) -> Result<Option<RelativePath>, TransferError> {
+        let path = raw_keys::mounted(mount, &found.path).filter(|_| self.has_raw_keys);
+        if path.is_none() && !found.entry.is_directory() {
+            let why = format!("Fluvial reserves the name {RAW_KEYS} at the top of a source");
+            // The name is escaped, or the report would decode it.
+            let name = raw_keys::path_of(mount.join_path(&found.path).unwrap_or_else(|_| found.path.clone()).as_str());
+            self.report(&ReportedFile::new(name.as_ref().unwrap_or(&found.path), FileReason::Unsupported, why))?;
+        }
+        Ok(path)
+    }
+
+    /// Up to a page of the raw keys after `after`.
+    pub(crate) fn raw_page(&self, after: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
+        self.with("read listing", |connection| {
+            let [first, end] = bounds();
+            let mut statement = connection.prepare_cached(&format!(
+                "SELECT path, kind, size, mtime, mode, target, tag, mount, digest FROM entries
+                 WHERE {WITHIN} ORDER BY key LIMIT {PAGE}"
+            ))?;
+            statement.query_map([after.map_or(first, RelativePath::sort_key), end], super::listed)?.collect()
+        })
+    }
+
+    /// The number of raw keys. [`Listing::sums`] counts them as files.
+    pub(crate) fn count_raw(&self) -> Result<u64, TransferError> {
+        self.count_raw_in("entries", "")
+    }
+
+    /// The number of the rows in one of this file's tables whose paths are raw and have this ending.
+    pub(crate) fn count_raw_in(&self, table: &str, ending: &str) -> Result<u64, TransferError> {
+        let sql = format!("SELECT COUNT(*) FROM {table} WHERE {WITHIN} AND path GLOB '*' || ?3");
+        let [first, end] = bounds();
+        self.with("read listing", |connection| {
+            connection.query_row(&sql, params![first, end, ending], |row| row.get(0).map(i64::cast_unsigned))
+        })
+    }
+
+    /// The row of a raw key.
+    pub(crate) fn get_raw(&self, key: &str) -> Result<Option<Listed>, TransferError> {
+        raw_keys::path_of(key).map_or(Ok(None), |path| self.get(&path))
+    }
+
+    /// Whether the marker of a directory is listed as a raw key.
+    pub(crate) fn has_marker(&self, directory: &RelativePath) -> Result<bool, TransferError> {
+        Ok(self.get_raw(&format!("{directory}/"))?.is_some())
+    }
+
+    /// Whether an object has the name of this directory or of one above it.
+    pub(crate) fn is_below_shadowed(&self, directory: Option<RelativePath>) -> Result<bool, TransferError> {
+        for above in std::iter::successors(directory, RelativePath::parent) {
+            if self.get_raw(above.as_str())?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Enters the result of looking up a raw key, and what it implies for the tree. Returns `false` if only a full
+    /// listing can tell that.
+    pub(crate) fn enter_raw(&self, path: &RelativePath, found: Option<Found>) -> Result<bool, TransferError> {
+        let directory = raw_keys::marked_directory(path);
+        if raw_keys::shadowed_path(path).is_some() || self.is_below_shadowed(directory.clone())? {
+            return Ok(false);
+        }
+        let was_listed = self.get(path)?.is_some();
+        let exists = found.is_some();
+        match found {
+            Some(Found { path, entry, tag }) => self.put(&[Listed { path, entry, tag, mount: 0 }])?,
+            None => self.remove(path)?,
+        }
+        let Some(directory) = directory.filter(|_| exists != was_listed) else { return Ok(true) };
+        for above in std::iter::successors(Some(directory.clone()), RelativePath::parent) {
+            if self.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {
+                return Ok(false);
+            }
+        }
+        // Only a directory with a marker has a tag.
+        let tag = Tag(if exists { "marked" } else { "" }.to_owned());
+        self.imply_above(&directory)?;
+        self.put(&[Listed { path: directory.clone(), entry: Entry::DIRECTORY, tag, mount: 0 }])?;
+        self.prune_above(&format!("{directory}/")).map(|()| true)
+    }
+
+    /// Takes a key, which need not be a valid path, out of the report if its row has this message.
+    pub(crate) fn withdraw_report(&self, key: &str, message: &str) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE path = ?1 AND message = ?2";
+        self.with("write report", |connection| connection.prepare_cached(sql)?.execute([key, message]).map(drop))
+    }
+
+    /// Takes a raw key out of the listing, and reports it as left out.
+    pub(crate) fn leave_out_raw(&self, path: &RelativePath, why: &str) -> Result<(), TransferError> {
+        self.remove(path)?;
+        self.clear_report(path)?;
+        self.report(&ReportedFile::new(name_in_report(path), FileReason::Unsupported, why))
+    }
+
+    /// Whether a raw key is reported as left out.
+    pub(crate) fn has_left_out(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let sql = "SELECT 1 FROM reported WHERE path = ?1 AND reason = 'Unsupported'";
+        self.with("read report", |connection| connection.prepare_cached(sql)?.exists([name_in_report(path)]))
+    }
+
+    /// Adds the raw keys of another listing.
+    pub(crate) fn add_raw_of(&self, other: &Self) -> Result<(), TransferError> {
+        let mut page = other.raw_page(None)?;
+        while let Some(last) = page.last() {
+            self.put(&page)?;
+            page = other.raw_page(Some(&last.path))?;
+        }
+        Ok(())
+    }
+
+    /// Adds to the report the entries that another listing has left out.
+    pub(crate) fn add_left_out_of(&self, other: &Self) -> Result<(), TransferError> {
+        let mut page = other.reported_after(FileReason::Unsupported, "", PAGE as u32)?;
+        while let Some(last) = page.last() {
+            page.iter().try_for_each(|file| self.report(file))?;
+            page = other.reported_after(FileReason::Unsupported, &last.path, PAGE as u32)?;
+        }
+        Ok(())
+    }
+
+    /// Takes out of the report the empty objects beside a directory whose content type proves that they are its marker.
+    /// A folder loses nothing without them.
+    pub(crate) async fn excuse_typed_markers(&self, mounts: &[OpenMount]) -> Result<(), TransferError> {
+        let mut after = String::new();
+        loop {
+            let page = self.reported_after(FileReason::Unsupported, &after, PAGE as u32)?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after.clone_from(&last.path);
+            let empty = page.iter().filter(|file| file.message == EMPTY_SHADOWED);
+            let paths = empty.filter_map(|file| RelativePath::parse(&file.path).ok());
+            let lookups: Vec<_> = paths.map(|path| self.excuse_typed_marker(mounts, path)).collect();
+            stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
+        }
+    }
+
+    async fn excuse_typed_marker(&self, mounts: &[OpenMount], path: RelativePath) -> Result<(), TransferError> {
+        let Some(mount) = self.get(&path)?.and_then(|row| mounts.get(row.mount)) else { return Ok(()) };
+        let content_type = match mount.backend.attributes(&mount.below(&path)).await {
+            Err(error) if error.is_transient() => return Err(error),
+            attributes => attributes.ok().and_then(|attributes| attributes.content_type).unwrap_or_default(),
+        };
+        if DIRECTORY_TYPES.iter().any(|known| content_type.starts_with(known)) {
+            self.clear_report(&path)?;
+        }
+        Ok(())
+    }
+}
