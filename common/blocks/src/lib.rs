@@ -12,6 +12,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,6 +34,9 @@ pub const FILE: &str = "blocks.db";
 /// A damaged database has the first name until its blocks have been copied, and the second afterwards.
 const DAMAGED: &str = "damaged.db";
 const SALVAGED: &str = "salvaged.db";
+/// The file that tests for space after an I/O error. It is larger than any single write of SQLite.
+const SPACE_PROBE: &str = "space-probe";
+const SPACE_PROBE_BYTES: usize = 128 << 10;
 const MOST_IDLE_READERS: usize = 4;
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -285,8 +289,26 @@ impl BlockDatabase {
         Ok(())
     }
 
+    /// Whether a small file is refused for lack of space or quota.
+    fn lacks_space(&self) -> bool {
+        let path = self.directory.join(SPACE_PROBE);
+        let written = fs::File::create(&path).and_then(|mut file| {
+            file.write_all(&vec![1; SPACE_PROBE_BYTES])?;
+            file.sync_data()
+        });
+        let _ = fs::remove_file(path);
+        written.is_err_and(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
+    }
+
     fn failure(&self, error: &rusqlite::Error) -> io::Error {
-        let is_full = error.sqlite_error_code() == Some(ErrorCode::DiskFull);
+        let is_full = match error.sqlite_error_code() {
+            Some(ErrorCode::DiskFull) => true,
+            // SQLite reports an exhausted quota, and a lack of space at a flush, like a fault of the disk.
+            Some(ErrorCode::SystemIoFailure | ErrorCode::CannotOpen) => {
+                self.access != Access::Reader && self.lacks_space()
+            }
+            _ => false,
+        };
         let kind = if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
         io::Error::new(kind, format!("{}: {error}", self.directory.join(FILE).display()))
     }

@@ -107,3 +107,14 @@ fn damage_anywhere_loses_at_most_some_blocks_and_they_can_be_put_again() {
     assert_eq!(after(&[]), 0);
     assert_eq!(after(&intact[1..]), 0);
 }
+
+#[test]
+fn an_io_error_counts_as_full_if_no_other_file_fits_either() {
+    let directory = tempfile::tempdir().unwrap();
+    let database = BlockDatabase::open(directory.path(), Access::Exclusive).unwrap();
+    let error = rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_IOERR_WRITE), None);
+    assert_eq!(database.failure(&error).kind(), io::ErrorKind::Other);
+    std::os::unix::fs::symlink("/dev/full", directory.path().join(SPACE_PROBE)).unwrap();
+    assert_eq!(database.failure(&error).kind(), io::ErrorKind::StorageFull);
+    assert_eq!(names(directory.path()), [""; 0]);
+}
