@@ -297,7 +297,9 @@ impl Copier<'_> {
             rows.into_iter().filter_map(|row| is_new(row).transpose()).collect::<Result<Vec<_>, _>>()
         });
         let mut rows = unrecorded.await?;
-        if let Some((bucket, last)) = Objects::behind(&**target).zip(rows.last())
+        // A range of the target's keys covers the rows only if the source has listed them in byte order.
+        let is_range = std::iter::once(after).chain(rows.iter().map(|row| row.path.as_str())).is_sorted();
+        if let Some((bucket, last)) = Objects::behind(&**target).zip(rows.last()).filter(|_| is_range)
             && let Some(keys) = bucket.keys_between(after, &last.path).await?
         {
             rows.retain(|row| !keys.contains(row.path.as_str()));

@@ -19,10 +19,34 @@ pub(crate) struct OrderedPage {
     pub(crate) next: Option<String>,
 }
 
+/// How a store sorts its keys.
+#[derive(Clone, Copy)]
+enum Order {
+    Bytes,
+    /// A slash comes before all other characters, as in Azure's hierarchical namespaces.
+    SlashFirst,
+}
+
+impl Order {
+    /// The order of a page. If both fit, the order of bytes is assumed, which proves less.
+    fn of(keys: &[String]) -> Option<Self> {
+        let fits = |order: &Self| keys.is_sorted_by(|one, next| !order.precedes(next, one));
+        [Self::Bytes, Self::SlashFirst].into_iter().find(fits)
+    }
+
+    fn precedes(self, one: &str, other: &str) -> bool {
+        match self {
+            Self::Bytes => one < other,
+            Self::SlashFirst => one.split('/').lt(other.split('/')),
+        }
+    }
+}
+
 /// Whether the sorted `keys` of a page prove that no key begins with `KEY/`. Such a key would make `key` a directory.
-fn is_no_directory(key: &str, keys: &[String], is_last_page: bool) -> bool {
+fn is_no_directory(key: &str, keys: &[String], order: Order, is_last_page: bool) -> bool {
     let below = format!("{key}/");
-    keys.get(keys.partition_point(|other| *other < below)).map_or(is_last_page, |next| !next.starts_with(&below))
+    let next = keys.get(keys.partition_point(|other| order.precedes(other, &below)));
+    next.map_or(is_last_page, |next| !next.starts_with(&below))
 }
 
 impl Objects {
@@ -30,11 +54,10 @@ impl Objects {
     pub(crate) async fn ordered_page(&self, token: String) -> Result<Option<OrderedPage>, TransferError> {
         let page = self.page(KeyRange { token, ..KeyRange::all(&self.client.prefix) }, self.dialect.page).await?;
         let keys: Vec<String> = page.objects.iter().map(|object| object.key.clone()).collect();
-        if !keys.is_sorted() {
-            return Ok(None);
-        }
+        let Some(order) = Order::of(&keys) else { return Ok(None) };
         let mut files = Vec::with_capacity(keys.len());
-        for object in page.objects.into_iter().filter(|it| is_no_directory(&it.key, &keys, page.next.is_empty())) {
+        for object in page.objects.into_iter().filter(|it| is_no_directory(&it.key, &keys, order, page.next.is_empty()))
+        {
             files.extend(self.listed(object, Wanted::Only(Detail::Tags)).await?);
         }
         let skipped: HashSet<String> = self.skipped.take().into_iter().map(|file| file.path).collect();
@@ -83,9 +106,19 @@ mod tests {
     #[test]
     fn a_key_is_a_file_only_if_the_page_shows_that_nothing_is_below_it() {
         let keys = ["a", "a.txt", "a/b", "b", "c", "c-1"].map(str::to_owned);
-        let files =
-            |is_last_page| keys.iter().filter(|key| is_no_directory(key, &keys, is_last_page)).collect::<Vec<_>>();
+        let files = |is_last_page| {
+            keys.iter().filter(|key| is_no_directory(key, &keys, Order::Bytes, is_last_page)).collect::<Vec<_>>()
+        };
         assert_eq!(files(true), ["a.txt", "a/b", "b", "c", "c-1"]);
         assert_eq!(files(false), ["a.txt", "a/b", "b"]);
+    }
+
+    #[test]
+    fn a_hierarchical_namespace_lists_in_order_too() {
+        let keys = ["a", "a/x", "a-b", "c", "c.txt"].map(str::to_owned);
+        let order = Order::of(&keys).unwrap();
+        let files: Vec<_> = keys.iter().filter(|key| is_no_directory(key, &keys, order, false)).collect();
+        assert_eq!(files, ["a/x", "a-b", "c"]);
+        assert!(Order::of(&["b", "a"].map(str::to_owned)).is_none());
     }
 }
