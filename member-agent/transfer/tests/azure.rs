@@ -166,7 +166,7 @@ async fn names_that_the_store_would_alter_are_rejected() {
 #[test]
 fn invalid_options_are_named_in_errors() {
     let cases: [(&[&str], &str); 5] = [
-        (&[], "option `account_name` or `endpoint` is needed"),
+        (&[], "set the option `account_name`"),
         (
             &["account_name", "region"],
             "option `region` is not known; valid options are endpoint, account_name, account_key, sas_token",

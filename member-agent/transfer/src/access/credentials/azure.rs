@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use reqsign_azure_storage::{
-    AzureCliCredentialProvider, ClientCertificateCredentialProvider, ClientSecretCredentialProvider,
-    WorkloadIdentityCredentialProvider,
+    ClientCertificateCredentialProvider, ClientSecretCredentialProvider, WorkloadIdentityCredentialProvider,
 };
+use serde_json::{Value, json};
 
 use super::cache::{Provider, Source};
 use super::credential::{Credential, Failure, Secret};
@@ -19,6 +21,7 @@ use super::signer::Protocol;
 const AUTHORITY: &str = "https://login.microsoftonline.com";
 const METADATA: &str = "http://169.254.169.254";
 const METADATA_PATH: &str = "/metadata/identity/oauth2/token";
+const RESOURCE: &str = "https://storage.azure.com/";
 const PUBLIC_SUFFIX: &str = "core.windows.net";
 /// What `UseDevelopmentStorage=true` stands for: the emulator's account, whose key Microsoft publishes.
 const EMULATOR: &str = "BlobEndpoint=http://127.0.0.1:10000/devstoreaccount1;AccountName=devstoreaccount1;\
@@ -118,7 +121,11 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     let endpoint = match (given.endpoint.or(defaults.endpoint), &name) {
         (Some(endpoint), _) => endpoint,
         (None, Some(name)) => format!("https://{}.blob.{PUBLIC_SUFFIX}", plain("account_name", name, "-")?),
-        (None, None) => return Err(Failure::invalid("option `account_name` or `endpoint` is needed")),
+        (None, None) => {
+            return Err(Failure::invalid(
+                "it names no storage account: set the option `account_name`, or the variable AZURE_STORAGE_ACCOUNT",
+            ));
+        }
     };
     let names_application = settings.option("client_id").or_else(|| settings.option("tenant_id")).is_some();
     let source = match (given.key.or(defaults.key), given.sas.or(defaults.sas)) {
@@ -172,8 +179,9 @@ impl Application {
 /// The first identity that is configured.
 fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
     let host = &settings.host;
-    let cli =
-        Provider::new("Azure CLI", (), |host, ()| async move { host.ask(AzureCliCredentialProvider::new()).await });
+    let tenant = settings.option("tenant_id");
+    tenant.iter().try_for_each(|tenant| plain("tenant_id", tenant, "-.").map(drop))?;
+    let cli = azure_cli(tenant);
     let only = host.var("AZURE_TOKEN_CREDENTIALS").map(|only| only.to_ascii_lowercase());
     let allows = |kind: &str| only.as_deref().is_none_or(|only| only == "prod" || only == kind);
     if matches!(only.as_deref(), Some("dev" | "azureclicredential")) {
@@ -207,6 +215,21 @@ fn agent(settings: &Settings<'_>) -> Result<Provider, Failure> {
     Ok(managed_identity(format!("{METADATA}{METADATA_PATH}"), None, client).unless_absent(last))
 }
 
+/// The login of `az login`. `reqsign`'s provider is not used, because it cannot name a tenant.
+fn azure_cli(tenant: Option<String>) -> Provider {
+    Provider::new("Azure CLI", tenant, |host, tenant| async move {
+        let mut arguments = vec!["account", "get-access-token", "--resource", RESOURCE, "--output", "json"];
+        arguments.extend(tenant.iter().flat_map(|tenant| ["--tenant", tenant]));
+        let output = host.run("az", &arguments).await?;
+        let answer: Value = serde_json::from_slice(&output).map_err(|_| Failure::malformed("JSON"))?;
+        // Before version 2.54, the program gives the end of the token only in local time.
+        let local_end = answer["expiresOn"].as_str().and_then(|time| time.parse::<DateTime>().ok());
+        let local_end = local_end.and_then(|time| TimeZone::system().to_timestamp(time).ok());
+        let end = answer["expires_on"].as_i64().or(local_end.map(jiff::Timestamp::as_second));
+        Credential::from_oauth(&json!({ "access_token": answer["accessToken"], "expires_on": end }))
+    })
+}
+
 fn service_principal(application: Application, secret: String) -> Provider {
     Provider::new("Azure service principal", (application, secret), |host, (app, secret)| async move {
         let provider = ClientSecretCredentialProvider::new().with_tenant_id(app.tenant).with_client_id(app.client);
@@ -238,7 +261,7 @@ fn managed_identity(url: String, header: Option<String>, client: Option<String>)
             Some(secret) => ("2019-08-01", "x-identity-header", secret.as_str()),
             None => ("2018-02-01", "metadata", "true"),
         };
-        let mut query = vec![("api-version", version), ("resource", "https://storage.azure.com/")];
+        let mut query = vec![("api-version", version), ("resource", RESOURCE)];
         query.extend(client.as_deref().map(|id| ("client_id", id)));
         let request = http::Request::get(format!("{url}?{}", form(query))).header(name, value);
         Credential::from_oauth(&host.json(request, String::new()).await?)

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::aws::providers as aws;
 use super::cache::{Provider, Source};
-use super::credential::{Credential, Failure, Secret};
+use super::credential::{Credential, Failure, Kind, Secret};
 use super::host::{Host, form, post_form, unsendable};
 use super::settings::{Resolved, Settings, plain, url_var};
 use super::signer::Protocol;
@@ -139,7 +139,13 @@ async fn from_file(host: &Host, file: &Value, scope: &str) -> Result<Credential,
             for name in ["client_id", "client_secret", "refresh_token"] {
                 fields.push((name, field(file, name)?));
             }
-            return grant(host, file, form(fields)).await;
+            return grant(host, file, form(fields)).await.map_err(|failure| match failure.kind {
+                // An organization's limit on the length of sessions ends a login in this way.
+                Kind::Refused => {
+                    Failure::refused(format!("{}; run `gcloud auth application-default login`", failure.why))
+                }
+                _ => failure,
+            });
         }
         "external_account" if file[TARGET].is_null() => return federated(host, file).await,
         "external_account" => federated(host, file).await?,
