@@ -12,6 +12,7 @@ mod checksum_probe;
 mod dal;
 pub(crate) mod damage;
 mod download;
+mod error_scope;
 mod exchange;
 pub(crate) mod hf;
 mod http;

@@ -20,6 +20,7 @@ mod delta;
 mod directories;
 mod discard;
 mod ends;
+mod failures;
 mod file;
 mod foreign;
 mod foreign_in_tables;

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
 
 /// Maximum paths listed in an error.
@@ -374,45 +373,6 @@ impl TransferError {
             || matches!(self, Self::Server { status, .. } if (*status >= 500 && *status != 501) || matches!(status, 408 | 429))
             || matches!(self, Self::Io { source, .. } if is_transient_io(source))
             || self.lost_part()
-    }
-
-    /// Why a file cannot be read, if this error of a read concerns only that file.
-    #[must_use]
-    pub fn unreadable_file(&self) -> Option<FileReason> {
-        match self {
-            Self::Refused { code, .. } if code == "InvalidObjectState" => Some(FileReason::Archived),
-            // A refused KMS key concerns only this file, because each object may have its own key. A wrong clock or
-            // region concerns all files.
-            Self::Refused { advice, .. } => advice.contains("KMS").then_some(FileReason::Unreadable),
-            _ if self.is_transient() => None,
-            Self::Denied { .. }
-            | Self::Io { .. }
-            | Self::BadEntry { .. }
-            | Self::Unreadable { .. }
-            | Self::Server { status: 400..=499, .. } => Some(FileReason::Unreadable),
-            _ => None,
-        }
-    }
-
-    /// Whether this error of a write concerns only the file's name or size.
-    pub(crate) fn refuses_file(&self) -> bool {
-        use nix::libc::{EFBIG, EILSEQ, EINVAL, EISDIR, ENAMETOOLONG, ENOTDIR, ENOTEMPTY};
-        const CODES: [&str; 6] =
-            ["KeyTooLong", "ObjectName", "ResourceName", "TooLarge", "AsDirectory", "ParentIsObject"];
-        match self {
-            Self::BadEntry { .. } => true,
-            Self::Refused { code, .. } => {
-                ["NotADirectory", "DirectoryNotEmpty", "BlobArchived"].contains(&code.as_str())
-            }
-            Self::Server { status: 400..=499, code, .. } => CODES.iter().any(|part| code.contains(part)),
-            Self::Io { source, .. } => {
-                matches!(
-                    source.raw_os_error(),
-                    Some(EFBIG | EILSEQ | EINVAL | EISDIR | ENAMETOOLONG | ENOTDIR | ENOTEMPTY)
-                )
-            }
-            _ => false,
-        }
     }
 
     /// Whether the store asks for fewer requests.

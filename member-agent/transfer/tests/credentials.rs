@@ -178,6 +178,59 @@ fn endpoints_come_from_options_then_variables_then_profiles() {
     assert_eq!(machine.open(AGENT).unwrap().region.unwrap(), "cn-beijing");
 }
 
+#[test]
+fn aws_settings_choose_fips_dual_stack_and_sovereign_endpoints() {
+    let mut machine = Machine::new(Cloud::Aws);
+    machine.write(
+        ".aws/config",
+        "[profile fips]\nuse_fips_endpoint = true\n[profile dual]\ns3 =\n  use_dualstack_endpoint = true",
+    );
+    for (options, expected) in [
+        ("region=us-east-2 profile=fips", "s3-fips.us-east-2.amazonaws.com"),
+        ("region=eu-west-1 profile=dual", "s3.dualstack.eu-west-1.amazonaws.com"),
+        ("region=eusc-de-east-1", "s3.eusc-de-east-1.amazonaws.eu"),
+        ("endpoint=own.test profile=fips", "own.test"),
+    ] {
+        assert_eq!(machine.open(&format!("{AGENT} {options}")).unwrap().endpoint, format!("https://{expected}"));
+    }
+    assert!(machine.open("credentials=agent region=cn-north-1 profile=fips").is_err());
+    let both = machine.set("AWS_USE_FIPS_ENDPOINT=true").open("credentials=agent region=us-gov-west-1 profile=dual");
+    assert_eq!(both.unwrap().endpoint, "https://s3-fips.dualstack.us-gov-west-1.amazonaws.com");
+}
+
+#[tokio::test]
+async fn r2_is_not_given_the_region_of_aws() {
+    let mut machine = Machine::new(Cloud::Aws);
+    machine.set("AWS_REGION=eu-west-1 AWS_ACCESS_KEY_ID=k AWS_SECRET_ACCESS_KEY=s");
+    machine.signs("credentials=agent endpoint=account.r2.cloudflarestorage.com", "/auto/s3/").await;
+    machine.signs("credentials=agent endpoint=account.eu.r2.cloudflarestorage.com region=us-west-2", "/auto/s3/").await;
+    machine.signs("credentials=agent endpoint=own.test", "/eu-west-1/s3/").await;
+}
+
+#[tokio::test]
+async fn a_google_login_that_has_ended_names_the_command_that_renews_it() {
+    let machine = Machine::new(Cloud::Google);
+    let user = json!({
+        "type": "authorized_user", "client_id": "c", "client_secret": "s", "refresh_token": PROOF, "token_uri": "$URL/token",
+    });
+    machine.write(".config/gcloud/application_default_credentials.json", user);
+    machine.tokens.state().failure = Some(("400 Bad Request".into(), json!({ "error": "invalid_grant" }).to_string()));
+    machine.fails(AGENT, "invalid_grant; run `gcloud auth application-default login`").await;
+}
+
+#[tokio::test]
+async fn the_azure_cli_is_asked_for_the_tenant_that_the_option_names() {
+    let mut machine = Machine::new(Cloud::Azure);
+    // The token is the program's last argument. Another process writes the program, because a file that this one has open
+    // for writing cannot be run while another thread forks.
+    let script = r#"for last; do :; done; echo "{\"accessToken\": \"$last\", \"tokenType\": \"Bearer\", \"expires_on\": 4000000000}""#;
+    machine.write("script", format!("#!/bin/sh\n{script}\n"));
+    let installed = std::process::Command::new("install").args(["script", "az"]).current_dir(&machine.home).status();
+    assert!(installed.unwrap().success());
+    machine.set("AZURE_TOKEN_CREDENTIALS=dev").signs(AZURE, "Bearer json").await;
+    machine.signs(&format!("{AZURE} tenant_id=partner"), "Bearer partner").await;
+}
+
 fn external_account(source: Value) -> Value {
     json!({
         "type": "external_account",

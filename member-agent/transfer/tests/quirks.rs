@@ -1,5 +1,7 @@
 //! Real-world server quirks: lost responses, timeouts, narrow policies, other dialects, and entries that vanish.
 
+mod bad_objects;
+mod locks;
 mod losses;
 mod services;
 

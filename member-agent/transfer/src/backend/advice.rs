@@ -11,6 +11,13 @@ pub(super) const KMS: &str =
     "check that the KMS key is enabled and that the credentials may use it (kms:Decrypt, kms:GenerateDataKey)";
 pub(super) const REGION: &str = "the bucket is in another region; correct the options `endpoint` and `region`";
 pub(super) const VIRTUAL_HOST: &str = "the store wants the bucket in the host name; give `endpoint` a host name, with `force_path_style=false` or `enable_virtual_host_style=true`";
+pub(super) const LOCKED: &str =
+    "a retention, a legal hold or a lease protects the object; it can be changed once that has ended";
+pub(super) const REPLACING: &str = "GCS replaces an object only with the permission storage.objects.delete";
+pub(super) const UNPACKED: &str = "the store decompresses this object for every reader, so its stored bytes cannot be \
+    read; on GCS, add `no-transform` to the object's Cache-Control";
+pub(super) const STORAGE_CLASS: &str =
+    "the store does not have this storage class; leave out --storage-class or `storage_class`, or name one that it has";
 pub(super) const CUSTOMER_KEY: &str =
     "the secret option `sse_customer_key` must be the key that the object was written with";
 pub(super) const CUSTOM_DOMAIN: &str = "this account may not use the public endpoint; bind a domain to the bucket, \
@@ -41,7 +48,11 @@ pub fn from_text(text: &str) -> &'static str {
         NO_REPOSITORY,
         TOKEN_SCOPE,
         KMS,
+        LOCKED,
         REGION,
+        REPLACING,
+        STORAGE_CLASS,
+        UNPACKED,
         USER_PROJECT,
         VIRTUAL_HOST,
     ]

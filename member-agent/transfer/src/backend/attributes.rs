@@ -10,9 +10,26 @@ use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
-/// The content types that stores report for an object that has none. Fluvial writes the first of them for such an
-/// object.
-const UNTYPED: [&str; 2] = ["application/octet-stream", "binary/octet-stream"];
+/// The content type that Fluvial writes for an object that has none, and that most stores report for such an object.
+const UNTYPED: &str = "application/octet-stream";
+/// The content type that S3 gives an object that was uploaded without one.
+const UNTYPED_IN_S3: &str = "binary/octet-stream";
+/// How the content types of compressed formats begin.
+const COMPRESSED_TYPES: [&str; 13] = [
+    "application/gzip",
+    "application/x-gzip",
+    "application/zip",
+    "application/x-bzip",
+    "application/x-compress",
+    "application/x-xz",
+    "application/zstd",
+    "image/gif",
+    "image/jpeg",
+    "image/png",
+    "image/webp",
+    "audio/",
+    "video/",
+];
 /// Metadata that describes the entry itself: its time, mode and kind.
 const OWN_KEYS: [&str; 6] = ["mtime", "fluvial-mode", "fluvial_mode", "fluvial-kind", "fluvial_kind", "hdi_isfolder"];
 /// How many bytes of a store's metadata limit are reserved for `OWN_KEYS`.
@@ -35,7 +52,7 @@ fn without_framing(encoding: &str) -> Option<String> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attributes {
-    /// `Content-Type`; `None` also for the stores' defaults, such as `application/octet-stream`.
+    /// `Content-Type`; `None` also for `application/octet-stream`, which is written in its place.
     pub content_type: Option<String>,
     /// `Content-Encoding`. Contents are always read and written as they are stored.
     pub content_encoding: Option<String>,
@@ -60,7 +77,18 @@ impl Attributes {
     /// The message with which a backend that has directories reports that it drops these attributes.
     #[must_use]
     pub fn dropped_by_folders(&self) -> Option<String> {
-        (*self != Self::default()).then(|| "only object stores keep content headers, user metadata and tags".to_owned())
+        let mut telling = self.clone();
+        telling.content_type.take_if(|kind| kind == UNTYPED_IN_S3);
+        (telling != Self::default())
+            .then(|| "only object stores keep content headers, user metadata and tags".to_owned())
+    }
+
+    /// Whether gzip is applied to a compressed format, and nothing forbids a store to remove that outer layer.
+    fn is_compressed_twice(&self) -> bool {
+        let lowercase = |field: &Option<String>| field.as_deref().unwrap_or_default().to_ascii_lowercase();
+        lowercase(&self.content_encoding) == "gzip"
+            && COMPRESSED_TYPES.iter().any(|start| lowercase(&self.content_type).starts_with(start))
+            && !lowercase(&self.cache_control).contains("no-transform")
     }
 
     fn fields(&mut self) -> [(&'static str, &mut Option<String>); 5] {
@@ -83,7 +111,7 @@ impl Attributes {
             *field = header(name).filter(|value| !value.is_empty());
         }
         found.content_encoding = found.content_encoding.as_deref().and_then(without_framing);
-        found.content_type.take_if(|kind| UNTYPED.contains(&kind.as_str()));
+        found.content_type.take_if(|kind| kind == UNTYPED);
         found
     }
 
@@ -100,7 +128,7 @@ impl Attributes {
     /// The content headers to write. There is always a type, so that no store guesses one.
     pub(super) fn content_headers(&self) -> Vec<(&'static str, String)> {
         let mut all = self.clone();
-        all.content_type.get_or_insert_with(|| UNTYPED[0].to_owned());
+        all.content_type.get_or_insert_with(|| UNTYPED.to_owned());
         all.fields().into_iter().filter_map(|(name, value)| Some((name, value.take()?))).collect()
     }
 
@@ -179,6 +207,8 @@ pub(super) struct Limits {
     pub(super) tag_punctuation: Option<&'static str>,
     /// Whether content headers and tags may hold more than ASCII.
     pub(super) unicode: bool,
+    /// Whether the store removes `Content-Encoding: gzip` from a compressed format even for a reader that accepts gzip.
+    pub(super) unpacks_compressed_types: bool,
 }
 
 /// The punctuation that HTTP allows in the name of a header.
@@ -225,16 +255,31 @@ impl Limits {
     }
 }
 
-/// The attributes that one store accepts: its documented limits, and the tags that it has refused.
+/// The attributes that one store accepts: its documented limits, and the tags and storage classes that it has refused.
 pub(super) struct AttributeSupport {
     pub(super) limits: &'static Limits,
     without_tags: AtomicBool,
     invalid_tags: Mutex<HashSet<blake3::Hash>>,
+    refused_classes: Mutex<HashSet<String>>,
 }
 
 impl AttributeSupport {
     pub(super) fn new(limits: &'static Limits) -> Self {
-        Self { limits, without_tags: AtomicBool::new(false), invalid_tags: Mutex::default() }
+        Self {
+            limits,
+            without_tags: AtomicBool::new(false),
+            invalid_tags: Mutex::default(),
+            refused_classes: Mutex::default(),
+        }
+    }
+
+    /// Records that a write succeeded only without this storage class.
+    pub(super) fn class_refused(&self, class: &str) {
+        self.refused_classes.lock().unwrap_or_else(PoisonError::into_inner).insert(class.to_owned());
+    }
+
+    pub(super) fn has_refused_class(&self, class: &str) -> bool {
+        self.refused_classes.lock().unwrap_or_else(PoisonError::into_inner).contains(class)
     }
 
     /// Records that a write of `sent` succeeded only without tags. `error` holds the code of the failed attempt.
@@ -272,6 +317,16 @@ impl AttributeSupport {
             if field.take_if(|value| value.len() > MAX_HEADER_BYTES || value.contains(forbidden)).is_some() {
                 notes.push(format!("{name} is left out: it is too long or has characters that the store forbids"));
             }
+        }
+        if let Some(class) = kept.storage_class.take_if(|class| self.has_refused_class(class)) {
+            notes.push(format!("its copy does not have the storage class {class}: the store refused that class"));
+        }
+        if limits.unpacks_compressed_types && kept.is_compressed_twice() {
+            notes.push(
+                "the store may decompress its copy for every reader, because gzip is applied to a compressed content type; \
+                 add `no-transform` to its Cache-Control"
+                    .to_owned(),
+            );
         }
         kept.metadata = limits.fit_metadata(&given.metadata, &mut notes);
         kept.tags.clear();

@@ -30,15 +30,28 @@ where
         Err(error) if may_be_damage(&error) => error,
         done => return done,
     };
-    let others = others();
-    if !Box::pin(answers(backend, &others)).await {
+    Box::pin(blame_after(first, backend, path, &others(), read)).await
+}
+
+/// The rest of [`read_or_blame_file`], after the read has failed with the error `first`.
+pub(crate) async fn blame_after<T, F>(
+    first: TransferError,
+    backend: &dyn Reader,
+    path: &RelativePath,
+    others: &[RelativePath],
+    read: impl Fn() -> F + Send + Sync,
+) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>> + Send,
+{
+    if !Box::pin(answers(backend, others)).await {
         return Err(first);
     }
     let second = match read().await {
         Err(error) if may_be_damage(&error) => error,
         done => return done,
     };
-    if !Box::pin(answers(backend, &others)).await {
+    if !Box::pin(answers(backend, others)).await {
         return Err(second);
     }
     Err(TransferError::Unreadable { backend: backend.name().to_owned(), path: path.to_string(), why: chain(&second) })

@@ -10,6 +10,7 @@
 mod archive;
 mod azblob;
 mod checksum;
+mod classes;
 mod client;
 mod dialects;
 mod directories;
@@ -87,8 +88,7 @@ pub struct Objects {
     has_listed_metadata: bool,
     /// The size of the listed objects whose storage class has a fee for reading.
     charged_bytes: AtomicU64,
-    /// Whether a listed object had another storage class than the standard one.
-    has_classes: AtomicBool,
+    listed_classes: classes::ListedClasses,
     raw_keys: RawKeys,
     skipped: SkipLog,
     selector: Selector,

@@ -144,7 +144,7 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
             shared.report(&row.path, reason, "it changed during every attempt to read it")?;
         }
     }
-    shared.give_up_any(&row.path).await?;
+    shared.give_up_failed(&row.path).await?;
     if shared.job.mode.is_in_place() && shared.steps.keep_old_name(&row.path)? {
         shared.tally().held_back += 1;
     }
@@ -202,7 +202,7 @@ impl Shared {
         let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed.size).await {
             (self.describe(row).await?, self.attributes(row).await?, data)
         } else if backend.source_detail() == Detail::Tags {
-            let read = backend.read_listed(&path, &row.tag, listed.size);
+            let read = self.read_source(row, || backend.read_listed(&path, &row.tag, listed.size));
             slot.run(Step::Source, self.buffered.read(read)).await.map_err(|error| self.source_error(error))?
         } else {
             (row.entry.clone(), Attributes::default(), slot.run(Step::Source, self.read(row, 0, listed.size)).await?)

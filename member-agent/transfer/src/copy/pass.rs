@@ -157,6 +157,9 @@ async fn make_plan(shared: &Arc<Shared>) -> Result<(Changes, Traffic), TransferE
     {
         bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
     }
+    if job.dry_run && job.keeps_locks {
+        Box::pin(locks::preview(shared)).await?;
+    }
     Ok((planned, traffic))
 }
 
@@ -339,7 +342,7 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
     let Shared { job, journal, .. } = &**shared;
     for upload in journal.uploads(&job.id)? {
         if shared.steps.writes.get(&upload.path)?.is_none_or(|row| row.tag != upload.source_tag) {
-            shared.give_up(&upload.path, &upload.upload).await?;
+            shared.give_up_failed(&upload.path).await?;
         }
     }
     let rules = job.mode.rules();

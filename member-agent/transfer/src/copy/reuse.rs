@@ -151,7 +151,8 @@ impl Shared {
             return Ok(row.entry.clone());
         }
         let (backend, path) = self.source(row);
-        let found = backend.describe(&path).await.map_err(|error| self.source_error(error))?;
+        let found =
+            self.read_source(row, || backend.describe(&path)).await.map_err(|error| self.source_error(error))?;
         if found.tag == row.tag { Ok(found.entry) } else { Err(FileError::Changed) }
     }
 
@@ -161,7 +162,7 @@ impl Shared {
         if !self.target.keeps_attributes() || backend.source_detail() == Detail::Full {
             return Ok(Attributes::default());
         }
-        backend.attributes(&path).await.map_err(|error| self.source_error(error))
+        self.read_source(row, || backend.attributes(&path)).await.map_err(|error| self.source_error(error))
     }
 
     /// Reads a single-part file back from the target, and returns whether it has the digest of `file`. The caller must

@@ -32,7 +32,7 @@ use crate::kept::{Keeper, KeptVersion, Method};
 use crate::records::journal::{Done, DoneFile, Journal};
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listed, Listing, OpenMount};
-use crate::{Access, BlockStore, Location, TransferError};
+use crate::{BlockStore, Location, TransferError};
 
 /// How many files of a pass may have a [`Delta`](super::delta::Delta) at the same time.
 const DELTAS: usize = 16;
@@ -138,6 +138,8 @@ pub(super) struct Shared {
     pub(super) has_seen_writer: AtomicBool,
     /// Counts the changes that the pass has made so far.
     pub(super) tally: Mutex<Changes>,
+    /// When the last successful probe of the target began.
+    pub(super) target_probed: tokio::sync::Mutex<Option<std::time::Instant>>,
 }
 
 impl Shared {
@@ -164,6 +166,7 @@ impl Shared {
             deltas: Arc::new(Semaphore::new(DELTAS)),
             has_seen_writer: AtomicBool::new(false),
             tally: Mutex::default(),
+            target_probed: tokio::sync::Mutex::default(),
             spool,
             journal: ctx.journal,
             blocks: ctx.blocks,
@@ -296,24 +299,13 @@ impl Shared {
         }
     }
 
-    /// Adds an error of the target to the report if it concerns only this path. Any other error is returned.
-    pub(super) async fn report_refusal(&self, path: &RelativePath, error: TransferError) -> Result<(), TransferError> {
-        let is_denied = matches!(error, TransferError::Denied { .. }) && !self.job.is_read_only();
-        if self.job.reports_failures
-            && (error.refuses_file() || (is_denied && self.target.probe(Access::Write).await.is_ok()))
-        {
-            return self.report(path, FileReason::Refused, &chain(&error));
-        }
-        Err(error)
-    }
-
     pub(super) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
         let (backend, path) = self.source(row);
         let read = || backend.read(&path, version(&row.tag), offset, length);
         let data = if self.job.mode.reports_lost() {
             self.buffered.read(Box::pin(read_or_blame_file(&**backend, &path, Vec::new, read))).await
         } else {
-            self.buffered.read(read()).await
+            self.buffered.read(self.read_source(row, read)).await
         };
         let data = data.map_err(|error| self.source_error(error))?;
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }

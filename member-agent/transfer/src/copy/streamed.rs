@@ -67,7 +67,7 @@ impl Shared {
 
     async fn stream_range(&self, part: Part<'_>, offset: u64, length: u64) -> Result<Vec<WrittenChunk>, FileError> {
         let ((backend, path), end) = (self.source(part.row), offset + length);
-        let download = backend.download(&path, version(&part.row.tag), offset, length);
+        let download = self.read_source(part.row, || backend.download(&path, version(&part.row.tag), offset, length));
         let mut download = self.flow.time(Step::Source, download).await.map_err(|error| self.source_error(error))?;
         let mut written = Vec::new();
         for at in (offset..end).step_by(CHUNK as usize) {

@@ -196,6 +196,14 @@ fn get(key: &str, object: &Object, request: &Request) -> Answer {
     if request.header("x-goog-encryption-key-sha256") != object.metadata.key_sha256 {
         return wrong_key();
     }
+    // "Transcoding of gzip-compressed files": no request gets an object that is compressed twice, or a range of it.
+    let content = |name| object.metadata.content.get(name).map_or("", String::as_str);
+    if content("content-encoding") == "gzip"
+        && content("content-type") == "application/gzip"
+        && content("cache-control") != "no-transform"
+    {
+        return Answer::new("200 OK", "unpacked").with("x-goog-stored-content-encoding", "gzip");
+    }
     // Every object is treated as if it had been uploaded with `Content-Encoding: gzip`.
     if request.header("accept-encoding") != "gzip" {
         return Answer::new("200 OK", "the whole object, decompressed");

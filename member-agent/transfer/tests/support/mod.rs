@@ -154,6 +154,23 @@ impl Minio {
         assert!(answer.status().is_success(), "{key}: {}", answer.status());
     }
 
+    /// Sends a request with curl, which must succeed. Returns the response with its headers, in lower case.
+    pub fn request(&self, method: &str, path: &str, headers: &[&str], body: &str) -> String {
+        let md5 = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, <md5::Md5 as md5::Digest>::digest(body));
+        let mut curl = Command::new("curl");
+        curl.args("-sSi -m 30 --noproxy * --aws-sigv4 aws:amz:us-east-1:s3 -u tester:tester-secret".split(' '));
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]).args(headers.iter().flat_map(|line| ["-H", *line]));
+        match method {
+            "HEAD" => curl.arg("--head"),
+            "PUT" => curl.args(["-X", method, "-H", &format!("content-md5: {md5}"), "--data-binary", body]),
+            _ => curl.args(["-X", method]),
+        };
+        let output = curl.arg(format!("http://127.0.0.1:{}/{path}", self.port)).output().unwrap();
+        let response = String::from_utf8_lossy(&output.stdout).to_ascii_lowercase();
+        assert!(response.starts_with("http/1.1 2"), "{method} {path}: {response}");
+        response
+    }
+
     pub fn location(&self, prefix: &str) -> Location {
         self.location_at(self.port, prefix)
     }

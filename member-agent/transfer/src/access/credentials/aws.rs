@@ -43,15 +43,24 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
         return Err(Failure::invalid("option `region` or `endpoint` is needed"));
     }
     let region = region.map_or_else(|| DEFAULT_REGION.to_owned(), |region| region.trim().to_owned());
+    let variant = profiles.variant(host, "s3");
     let endpoint = match (given, vendor) {
         (Some(endpoint), _) => endpoint,
         (None, Some(domain)) => format!("https://{scheme}.{}{domain}", plain("region", &region, "-")?),
-        (None, None) => endpoints::of_aws("s3", plain("region", &region, "-")?),
+        (None, None) if variant.is_fips && region.starts_with("cn-") => {
+            return Err(Failure::refused(format!("{region} has no FIPS endpoint; turn `use_fips_endpoint` off")));
+        }
+        (None, None) => endpoints::of_aws("s3", plain("region", &region, "-")?, variant),
     };
     let mut sts = Sts {
         url: settings.url("sts_endpoint")?.or(profiles.endpoint(host, "sts")?),
         region: own_region.unwrap_or_else(|| region.clone()),
+        // A location with stored keys has no profile, and then only its endpoint shows what was asked for.
+        variant: endpoints::Variant::of_s3(&endpoint, &region)
+            .filter(|_| !settings.is_agent())
+            .unwrap_or_else(|| profiles.variant(host, "sts")),
     };
+    let region = if endpoints::is_r2_without(&endpoint, &region) { endpoints::R2_REGION.to_owned() } else { region };
     let stored = Keys::find(["access_key_id", "secret_access_key", "session_token"], |name| settings.option(name));
     let mut source = stored.map_err(Failure::invalid)?.map(|keys| Source::Fixed(Secret::Keys(keys)));
     if settings.option("profile").is_some() {
@@ -62,7 +71,7 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     if let Some((base, role)) = settings.role(source.as_ref())? {
         if sts.url.is_none() && !endpoints::is_aws(&endpoint) {
             // MinIO and Ceph serve STS where they serve S3, and their keys mean nothing to AWS.
-            sts = Sts { url: Some(endpoint.clone()), region: region.clone() };
+            sts = Sts { url: Some(endpoint.clone()), region: region.clone(), ..sts };
         }
         source = Some(Source::Renewed(providers::assumed_role(base, role, None, sts)));
     }
@@ -101,7 +110,7 @@ pub(super) async fn instance_options(settings: &Settings<'_>) -> Result<Vec<(&'s
     let url = profiles.metadata_endpoint(host)?.unwrap_or_else(|| providers::METADATA.to_owned());
     // If this machine is no instance, the first request reports that it has no identity.
     let Ok(region) = providers::instance_region(host, &url).await else { return Ok(Vec::new()) };
-    Ok(vec![("endpoint", endpoints::of_aws("s3", &region)), ("region", region)])
+    Ok(vec![("endpoint", endpoints::of_aws("s3", &region, profiles.variant(host, "s3"))), ("region", region)])
 }
 
 /// The first source of credentials that is configured on the agent's machine.

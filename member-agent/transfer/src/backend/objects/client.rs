@@ -1,6 +1,7 @@
 //! Signs, sends and retries the requests to one bucket.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -16,11 +17,12 @@ use serde::de::DeserializeOwned;
 
 use super::checksum::{CRC_HEADER, Payload, show_crc};
 use super::dialects::Dialect;
-use super::errors::{Failed, may_refuse_crc, refusal_of_tags};
+use super::errors::{Failed, may_refuse_crc, names_storage_class, refusal_of_tags};
 use super::options::{Header, Options};
 use super::route::Route;
 use super::types::{MTIME, Object, is_archive, show_seconds};
 use crate::TransferError;
+use crate::backend::advice::UNPACKED;
 use crate::backend::attributes::{AttributeSupport, Attributes};
 use crate::backend::checksum_probe::ChecksumProbes;
 use crate::backend::download::Download;
@@ -31,6 +33,8 @@ use crate::backend::http::{DOT_SEGMENT, REQUEST_LIMIT, body_limit, has_dot_segme
 const MAX_CORRECTIONS: u32 = 2;
 /// The longest listing: 5,000 blobs with 8 KiB of metadata each.
 const MAX_DOCUMENT: u64 = 64 << 20;
+/// The longest document with the tags of an object.
+const MAX_TAGGING: u64 = 64 << 10;
 const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const IN_PATHS: &AsciiSet = &UNRESERVED.remove(b'/');
 
@@ -68,6 +72,9 @@ pub(super) struct Client {
     pub(super) lists_metadata: AtomicBool,
     /// Set once the store has refused a write for the quotes in its condition.
     pub(super) refuses_quoted_etags: AtomicBool,
+    /// Whether the answer to a HEAD may lack the number of tags although the object has some. It is set until the store
+    /// has given that number, or has shown that it has no tags.
+    pub(super) may_omit_tag_count: AtomicBool,
     /// When the store answered the first listing, by its own clock.
     pub(super) first_listing_time: OnceLock<Timestamp>,
     pub(super) support: AttributeSupport,
@@ -119,8 +126,36 @@ impl Client {
                     None => return Err(error),
                 },
             }
+        } else if object.may_have_tags && self.may_omit_tag_count.load(Ordering::Relaxed) {
+            attributes.tags = Box::pin(self.uncounted_tags(&object.key)).await?;
         }
         Ok(attributes)
+    }
+
+    /// Asks for the tags of an object that is not known to have any. A refusal is therefore no loss to report.
+    async fn uncounted_tags(&self, key: &str) -> Result<BTreeMap<String, String>, TransferError> {
+        let mut found = Attributes::default();
+        let request = self.request("read tags", Method::GET, key).flag(self.dialect.tagging);
+        match request.expecting(MAX_TAGGING).send().await {
+            Ok(reply) => found.read_tags(Ok(&reply.body)),
+            Err(TransferError::Server { status: 501, .. }) => self.may_omit_tag_count.store(false, Ordering::Relaxed),
+            Err(error) if error.backend_refusing_file().is_some() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(found.tags)
+    }
+
+    /// The error for an object whose stored bytes cannot be read.
+    fn unpacked(&self, path: &str) -> TransferError {
+        let backend = self.name.clone();
+        let path = path.to_owned();
+        TransferError::Refused {
+            op: "read",
+            backend,
+            path,
+            code: "Content-Encoding: gzip".to_owned(),
+            advice: UNPACKED,
+        }
     }
 
     pub(super) fn not_found(&self, op: &'static str, path: &str) -> TransferError {
@@ -307,39 +342,63 @@ impl<'a> Request<'a> {
         Ok(reply)
     }
 
-    /// Sends a request that creates an object with `attributes`. If the store may have refused the tags, sends the request
-    /// again without them.
-    pub(super) async fn create(mut self, attributes: &Attributes) -> Result<Creation, TransferError> {
-        let (support, is_unsure) = (&self.client.support, AtomicBool::new(false));
-        self = self.creating_in(attributes.storage_class.as_deref(), attributes.metadata.contains_key(MTIME));
-        let described = attributes.to_headers(&support.limits.headers);
-        self.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
-        let first = self.send_noting(&is_unsure).await;
-        let refusal = if attributes.tags.is_empty() { None } else { first.as_ref().err().and_then(refusal_of_tags) };
-        let Some(code) = refusal else {
-            return Ok(Creation { reply: first?, may_be_repeated: is_unsure.into_inner() });
-        };
-        self.headers.retain(|(name, _)| name != support.limits.headers.tags);
-        let second = self.send_noting(&is_unsure).await?;
-        support.tags_refused(attributes, code);
-        Ok(Creation { reply: second, may_be_repeated: is_unsure.into_inner() })
+    /// Sends a request that creates an object with `attributes`. If the store may have refused the object's own storage
+    /// class or its tags, sends the request again without either, and then without both. An attribute is blamed only if
+    /// the request succeeds without it.
+    pub(super) async fn create(self, attributes: &Attributes) -> Result<Creation, TransferError> {
+        let support = &self.client.support;
+        let own_class = attributes.storage_class.as_deref().filter(|_| self.client.options.keeps_classes);
+        let is_unsure = AtomicBool::new(false);
+        let mut class = own_class;
+        let mut tags_refused: Option<String> = None;
+        let mut lacks_class = false;
+        loop {
+            let mut request = self.clone().creating_in(class, attributes.metadata.contains_key(MTIME));
+            let mut described = attributes.to_headers(&support.limits.headers);
+            described.retain(|(name, _)| tags_refused.is_none() || name != support.limits.headers.tags);
+            request.headers.extend(described.into_iter().map(|(name, value)| (name.into(), value)));
+            let error = match request.send_noting(&is_unsure).await {
+                Ok(reply) => {
+                    own_class.filter(|_| class.is_none()).into_iter().for_each(|class| support.class_refused(class));
+                    tags_refused.iter().for_each(|code| support.tags_refused(attributes, code));
+                    return Ok(Creation { reply, may_be_repeated: is_unsure.into_inner() });
+                }
+                Err(error) => error,
+            };
+            lacks_class |= names_storage_class(&error);
+            match refusal_of_tags(&error) {
+                refusal if class.is_some() && (lacks_class || refusal.is_some()) => class = None,
+                Some(code) if !attributes.tags.is_empty() && tags_refused.is_none() => {
+                    tags_refused = Some(code.to_owned());
+                    class = own_class.filter(|_| !lacks_class);
+                }
+                _ => return Err(error),
+            }
+        }
     }
 
     /// Sends a GET or HEAD for an object exactly as it is stored. Through the S3 API, R2 and GCS unpack a gzipped
     /// object unless the request accepts gzip, and R2 compresses other objects if it does. So gzip is accepted only in
     /// a second request, if the first answer looks unpacked.
     pub(super) async fn read(&self) -> Result<Reply, TransferError> {
+        if self.client.dialect.limits.unpacks_compressed_types {
+            // The request accepts gzip already, so a second one would not help.
+            return match self.send().await {
+                Ok(reply) if is_transcoded(&reply) => Err(self.client.unpacked(self.path)),
+                Err(error) if is_too_long(&error) => Err(self.client.unpacked(self.path)),
+                done => done,
+            };
+        }
         let first = match self.send().await {
             Ok(reply) if self.client.dialect.may_unpack && may_be_unpacked(&self.method, &reply) => Some(reply),
             Err(error) if self.client.dialect.may_unpack && is_too_long(&error) => None,
             done => return done,
         };
-        let why = "the store sends more bytes than were asked for; it may unpack the object";
         match self.clone().header("accept-encoding", "gzip").send().await {
             // A response that the server compressed on the fly has no content length.
             Ok(reply) if reply.header("content-encoding").and(reply.header("content-length")).is_some() => Ok(reply),
             Err(error) if !is_too_long(&error) => Err(error),
-            _ => first.ok_or_else(|| self.client.bad_entry(self.path, why)),
+            _ => first.ok_or_else(|| self.client.unpacked(self.path)),
         }
     }
 
@@ -436,7 +495,8 @@ impl<'a> Request<'a> {
                 signs_escaped = true;
                 continue;
             }
-            let error = Failed { op, backend: &client.name, bucket, endpoint, path, dialect }.with(&reply);
+            let is_head = self.method == Method::HEAD;
+            let error = Failed { op, backend: &client.name, bucket, endpoint, path, dialect, is_head }.with(&reply);
             if has_dots
                 && matches!(&error, TransferError::CredentialsRefused { code, .. } if code == "SignatureDoesNotMatch")
             {
@@ -492,10 +552,15 @@ fn is_finished(xml: &str, dialect: &Dialect) -> bool {
             && (!dialect.has_partial_results || xml.contains("</CompleteMultipartUploadResult>")))
 }
 
+/// Whether GCS says that it has decompressed the object.
+fn is_transcoded(reply: &Reply) -> bool {
+    reply.header("content-encoding").is_none() && reply.header("x-goog-stored-content-encoding") == Some("gzip")
+}
+
 /// Whether the headers suggest that the store has removed an object's content encoding.
 fn may_be_unpacked(method: &Method, reply: &Reply) -> bool {
     reply.header("content-encoding").is_none()
-        && (reply.header("x-goog-stored-content-encoding") == Some("gzip")
+        && (is_transcoded(reply)
             || reply.header("etag").is_some_and(|etag| etag.starts_with("W/"))
             || (method == Method::HEAD && reply.header("content-length").is_none()))
 }

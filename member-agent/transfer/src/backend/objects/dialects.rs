@@ -118,6 +118,8 @@ pub(super) struct S3Api {
     pub(super) hides_restores: bool,
     /// Whether a store other than AWS itself may list the metadata of objects on request, as MinIO does.
     pub(super) may_list_metadata: bool,
+    /// Whether a store other than AWS itself may give the number of an object's tags for a GET, but not for a HEAD.
+    pub(super) may_omit_tag_count: bool,
     /// Whether an ETag is the MD5 of the object or, after a multipart upload, the MD5 of its parts' MD5s. Equal ETags
     /// then prove a server-side copy.
     pub(super) has_md5_etags: bool,
@@ -172,6 +174,7 @@ pub(super) static S3: Dialect = Dialect {
         metadata_bytes: 2048,
         tag_punctuation: Some(" +-=._:/@"),
         unicode: true,
+        unpacks_compressed_types: false,
     },
     parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
     page: 1000,
@@ -193,6 +196,7 @@ pub(super) static S3: Dialect = Dialect {
         may_list_by_markers: true,
         hides_restores: true,
         may_list_metadata: true,
+        may_omit_tag_count: true,
         has_md5_etags: true,
         crc_header: CRC_HEADER,
         parse_crc,
@@ -226,6 +230,7 @@ pub(super) static OSS: Dialect = Dialect {
         metadata_bytes: 8192,
         tag_punctuation: Some(" +-=._:/"),
         unicode: false,
+        unpacks_compressed_types: false,
     },
     parts: PartLimits { smallest: 1 << 20, most: 10_000, in_order: false },
     page: 1000,
@@ -247,6 +252,7 @@ pub(super) static OSS: Dialect = Dialect {
         may_list_by_markers: false,
         hides_restores: false,
         may_list_metadata: false,
+        may_omit_tag_count: false,
         has_md5_etags: false,
         crc_header: "x-oss-hash-crc64ecma",
         parse_crc: |text| text.parse().ok(),
@@ -280,6 +286,7 @@ pub(super) static GCS: Dialect = Dialect {
         metadata_bytes: 8192,
         tag_punctuation: None,
         unicode: false,
+        unpacks_compressed_types: true,
     },
     parts: PartLimits { smallest: 5 << 20, most: 10_000, in_order: false },
     page: 1000,
@@ -321,6 +328,7 @@ pub(super) static AZURE: Dialect = Dialect {
         metadata_bytes: 8192,
         tag_punctuation: Some(" +-=._:/"),
         unicode: false,
+        unpacks_compressed_types: false,
     },
     parts: PartLimits { smallest: 1 << 20, most: 50_000, in_order: false },
     page: 5000,

@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::dialects::Dialect;
 use crate::TransferError;
 use crate::backend::advice::{
-    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, NETWORK_RULES, POLICY, REGION,
-    USER_PROJECT, VIRTUAL_HOST,
+    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, LOCKED, NETWORK_RULES, POLICY,
+    REGION, REPLACING, STORAGE_CLASS, USER_PROJECT, VIRTUAL_HOST,
 };
 use crate::backend::exchange::{Reply, element};
 
@@ -45,16 +45,16 @@ const FULL: &[&str] = &["XMinioStorageFull", "QuotaExceeded", "XMinioAdminBucket
 /// The error codes with which COS, OBS and OSS refuse a request that has the bucket in its path.
 pub(super) const PATH_STYLE: &[&str] =
     &["PathStyleDomainForbidden", "VirtualHostDomainRequired", "SecondLevelDomainForbidden"];
+/// The code with which R2 refuses a signature for one of AWS's regions.
+pub(super) const INVALID_REGION: &str = "InvalidRegionName";
+const INVALID_CLASS: &str = "InvalidStorageClass";
 /// Error codes for refusals that granting a permission would not fix.
-const BLOCKED: &[&str] = &[
-    "AccountIsDisabled",
-    "accountDisabled",
-    "UserDisable",
-    "KeyBasedAuthenticationNotPermitted",
-    "retentionPolicyNotMet",
-    "BlobImmutableDueToPolicy",
-    "FileImmutable",
-];
+const BLOCKED: &[&str] = &["AccountIsDisabled", "accountDisabled", "UserDisable", "KeyBasedAuthenticationNotPermitted"];
+/// Parts of the codes and phrases of the messages, in lower case, with which stores refuse to change a locked object. S3,
+/// MinIO and GCS may give a general code, and name the lock only in the message.
+const LOCK_CODES: [&str; 5] =
+    ["immutable", "objectlocked", "retentionpolicynotmet", "underactivehold", "leaseidmissing"];
+const LOCK_PHRASES: [&str; 3] = ["protected by object lock", "worm protected", "is under active"];
 
 /// Phrases in the code or the message of a denial, and what each means. The first that occurs applies.
 const DENIALS: [(&str, &str); 11] = [
@@ -84,6 +84,7 @@ pub(super) struct Failed<'a> {
     pub(super) endpoint: &'a str,
     pub(super) path: &'a str,
     pub(super) dialect: &'a Dialect,
+    pub(super) is_head: bool,
 }
 
 impl Failed<'_> {
@@ -101,9 +102,19 @@ impl Failed<'_> {
         let says = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
         let is_about_key = given.contains("ustomerEncryptionKey") || given.contains("CustomerSpecifiedEncryption");
         let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
+        let is_about_lock =
+            LOCK_CODES.iter().any(|part| given.to_ascii_lowercase().contains(part)) || says(&LOCK_PHRASES);
         match (status, given) {
             (_, "ContainerNotFound" | "NoSuchBucket") => self.no_bucket(),
             (404, _) if lower.starts_with("the specified bucket does not exist") => self.no_bucket(),
+            // The store has taken the bucket's name for a key. That must not pass for an empty prefix.
+            (404, _) | (400, "InvalidUri")
+                if op == "list"
+                    && let Some(server) = without_bucket(self.endpoint, self.bucket) =>
+            {
+                let why = format!("its endpoint {} includes the name of the bucket; use {server}", self.endpoint);
+                TransferError::BadLocation { uri: backend, why }
+            }
             _ if THROTTLED.contains(&given) || given.contains("Throttl") => {
                 TransferError::Server { op, backend, path, status: 429, code }
             }
@@ -117,7 +128,7 @@ impl Failed<'_> {
                 TransferError::CredentialsRefused { op, backend, code }
             }
             // The answer to a HEAD has no body, and so cannot say `SlowDown`.
-            (503, "") if has_s3_errors && op == "stat" => {
+            (503, "") if has_s3_errors && self.is_head => {
                 TransferError::Server { op, backend, path, status, code: "SlowDown".to_owned() }
             }
             (429 | 500 | 502.., _) => TransferError::Server { op, backend, path, status, code },
@@ -132,7 +143,12 @@ impl Failed<'_> {
             _ if has_s3_errors && is_about_kms => self.refused(given, KMS),
             _ if has_s3_errors && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
             (404, _) => TransferError::NotFound { op, backend, path },
-            (_, "PermanentRedirect" | "IllegalLocationConstraintException") => self.refused(given, REGION),
+            (_, "PermanentRedirect" | "IllegalLocationConstraintException" | INVALID_REGION) => {
+                self.refused(given, REGION)
+            }
+            (_, INVALID_CLASS) => self.refused(given, STORAGE_CLASS),
+            (400..=499, _) if is_about_lock => self.refused(given, LOCKED),
+            (403, _) if op != "remove" && says(&["storage.objects.delete"]) => self.refused(given, REPLACING),
             (403, _) if says(&["using the specified endpoint"]) => self.refused(given, REGION),
             (_, "PublicEndpointForbidden") if !has_s3_errors => self.refused(given, CUSTOM_DOMAIN),
             (400, _) if !has_s3_errors && says(&["requester pays"]) => self.refused(given, USER_PROJECT),
@@ -167,6 +183,14 @@ impl Failed<'_> {
     }
 }
 
+/// The server's own URL, if `endpoint` is the URL of the bucket, as the consoles of some clouds show it.
+fn without_bucket(endpoint: &str, bucket: &str) -> Option<String> {
+    let (scheme, address) = endpoint.split_once("://")?;
+    let in_path = address.strip_suffix(bucket).and_then(|rest| rest.strip_suffix('/'));
+    let server = in_path.or_else(|| address.strip_prefix(bucket)?.strip_prefix('.'))?;
+    Some(format!("{scheme}://{server}"))
+}
+
 /// The code of a denial, the permission that its message names, and the remedy.
 fn cause_of_denial(code: &str, message: &str) -> String {
     let is_permission = |word: &&str| {
@@ -196,6 +220,11 @@ pub(super) fn refusal_of_tags(error: &TransferError) -> Option<&str> {
     }
 }
 
+/// Whether the store says that it lacks the storage class. Some stores and policies refuse a class with a general code.
+pub(super) fn names_storage_class(error: &TransferError) -> bool {
+    matches!(error, TransferError::Refused { code, .. } if code == INVALID_CLASS)
+}
+
 /// Whether an error from S3 may mean that the store does not know the CRC headers.
 pub(super) fn may_refuse_crc(error: &TransferError) -> bool {
     const WORDS: [&str; 6] = ["NotImplemented", "NotSupported", "Unsupported", "Checksum", "Header", "MD5"];
@@ -211,9 +240,9 @@ mod tests {
     #[test]
     fn a_503_for_a_head_is_throttling() {
         let dialect = &super::super::dialects::S3;
-        for (op, is_throttled) in [("stat", true), ("read", false)] {
-            let failed = Failed { op, backend: "s3://b", bucket: "b", endpoint: "", path: "a", dialect };
-            assert_eq!(failed.classify(503, "", "").is_throttled(), is_throttled, "{op}");
+        for (op, is_head) in [("stat", true), ("read the locks of", true), ("read", false)] {
+            let failed = Failed { op, backend: "s3://b", bucket: "b", endpoint: "", path: "a", dialect, is_head };
+            assert_eq!(failed.classify(503, "", "").is_throttled(), is_head, "{op}");
         }
     }
 
@@ -235,7 +264,8 @@ mod tests {
                 "network rules",
             ),
         ] {
-            let failed = Failed { op: "write", backend: "store", bucket: "b", endpoint: "", path: "a", dialect };
+            let failed =
+                Failed { op: "write", backend: "store", bucket: "b", endpoint: "", path: "a", dialect, is_head: false };
             let error = failed.classify(403, code, message).to_string();
             assert!(error.contains(code) && error.contains(expected) && !error.contains("hidden"), "{error}");
         }
@@ -244,7 +274,8 @@ mod tests {
     #[test]
     fn what_the_services_call_transient_is_retried() {
         let dialect = &super::super::dialects::GCS;
-        let failed = Failed { op: "write", backend: "gs://b", bucket: "b", endpoint: "", path: "a", dialect };
+        let failed =
+            Failed { op: "write", backend: "gs://b", bucket: "b", endpoint: "", path: "a", dialect, is_head: false };
         for (status, code, transient, throttled) in [
             (408, "", true, false),
             (400, "RequestTimeout", true, false),

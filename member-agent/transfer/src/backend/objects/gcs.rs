@@ -159,7 +159,11 @@ impl Service for Gcs {
             Some(resource) => self.object(&resource)?,
             None => self.stat(key).await?,
         };
-        let reply = self.get(key, version.or(Some(&object.version))).expecting(most).send().await?;
+        if object.size > most {
+            let path = self.client.below(key).to_owned();
+            return Err(TransferError::Changed { backend: self.client.name.clone(), path });
+        }
+        let reply = self.get(key, version.or(Some(&object.version))).expecting(most).read().await?;
         Ok((object, reply.body))
     }
 

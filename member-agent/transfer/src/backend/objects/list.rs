@@ -191,8 +191,8 @@ impl Objects {
         object: Object,
         wanted: Wanted,
     ) -> Result<Option<Found>, TransferError> {
-        if object.has_class {
-            self.has_classes.store(true, Ordering::Relaxed);
+        if let Some(class) = &object.listed_class {
+            self.listed_classes.count(class);
         }
         if object.has_retrieval_fee {
             self.charged_bytes.fetch_add(object.size, Ordering::Relaxed);

@@ -1,17 +1,17 @@
 //! Reads and sets the retention dates and legal holds of S3's Object Lock.
 
-use std::sync::atomic::Ordering;
-
 use fluvial_base::manifest::RelativePath;
 use http::Method;
 use jiff::Timestamp;
 
 use super::Objects;
 use super::dialects::S3_NAMESPACE;
+use super::s3::listing;
 use super::s3::response::class_of;
-use super::types::Object;
+use super::types::{Object, Page};
 use crate::TransferError;
 use crate::backend::Tag;
+use crate::backend::types::is_hidden;
 
 /// The mode of a retention that nobody can shorten.
 const COMPLIANCE: &str = "COMPLIANCE";
@@ -30,18 +30,33 @@ pub(crate) struct Locks {
 }
 
 impl Locks {
-    /// The locks that a copy with the locks `present` lacks. A retention that has ended is not needed, and one that is at
-    /// least as long and as strict is left as it is.
+    /// The retention, unless it has ended.
+    fn retention_at(&self, now: Timestamp) -> Option<&Retention> {
+        self.retention.as_ref().filter(|retention| retention.until > now)
+    }
+
+    /// The locks to set on a copy that has the locks `present`, so that it is protected at least as these locks demand.
+    /// A version has only one retention, so two are merged into the stricter mode and the later date.
     pub(crate) fn missing_in(&self, present: &Self, now: Timestamp) -> Self {
-        let is_covered = |wanted: &Retention| {
-            present.retention.as_ref().is_some_and(|has| {
-                has.until.as_second() >= wanted.until.as_second() && (has.mode == wanted.mode || has.mode == COMPLIANCE)
-            })
+        let retention = match (self.retention_at(now), present.retention_at(now)) {
+            (Some(wanted), Some(has)) => {
+                let stricter = if wanted.mode == COMPLIANCE { wanted } else { has };
+                // Some stores keep only whole seconds.
+                let longer = if wanted.until.as_second() > has.until.as_second() { wanted } else { has };
+                Some(Retention { mode: stricter.mode.clone(), until: longer.until }).filter(|merged| merged != has)
+            }
+            (wanted, _) => wanted.cloned(),
         };
-        Self {
-            retention: self.retention.clone().filter(|wanted| wanted.until > now && !is_covered(wanted)),
-            has_legal_hold: self.has_legal_hold && !present.has_legal_hold,
-        }
+        Self { retention, has_legal_hold: self.has_legal_hold && !present.has_legal_hold }
+    }
+
+    /// Names these locks for a message; `None` if none is in force.
+    pub(crate) fn describe(&self, now: Timestamp) -> Option<String> {
+        let retention = self
+            .retention_at(now)
+            .map(|Retention { mode, until }| format!("a retention in {} mode until {until:.0}", mode.to_lowercase()));
+        let hold = self.has_legal_hold.then(|| "a legal hold".to_owned());
+        retention.into_iter().chain(hold).reduce(|retention, hold| format!("{retention} and {hold}"))
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -49,7 +64,14 @@ impl Locks {
     }
 }
 
-/// The current version of an object.
+/// A version that is not the current one: the object was overwritten or deleted since.
+pub(crate) struct OldVersion {
+    /// The key below the prefix.
+    pub(crate) name: String,
+    pub(crate) id: String,
+}
+
+/// One version of an object.
 pub(crate) struct Version {
     pub(crate) tag: Tag,
     /// The store's id of the version; empty in a bucket without versions.
@@ -59,15 +81,6 @@ pub(crate) struct Version {
 }
 
 impl Objects {
-    /// Whether a listed object had another storage class than the standard one.
-    pub(crate) fn has_listed_classes(&self) -> bool {
-        self.has_classes.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn keeps_classes(&self) -> bool {
-        self.client.options.keeps_classes
-    }
-
     /// Whether Object Lock is enabled in the bucket; `None` if the store does not say.
     pub(crate) async fn has_object_lock(&self) -> Option<bool> {
         self.service.settings().await.object_lock
@@ -88,9 +101,34 @@ impl Objects {
     }
 
     pub(crate) async fn current_version(&self, path: &RelativePath) -> Result<Version, TransferError> {
-        let key = self.key_to_read(path).await?;
-        let request = self.client.request("read the locks of", Method::HEAD, &key).encrypted();
-        let reply = request.read().await?;
+        self.version(&self.key_to_read(path).await?, "").await
+    }
+
+    /// One page of the old versions of the selected objects, and the token of the next page. The token is empty for the
+    /// first page, and after the last.
+    pub(crate) async fn list_old_versions(&self, token: &str) -> Result<(Vec<OldVersion>, String), TransferError> {
+        let Page { objects, next } = listing::old_versions(&self.client, token).await?;
+        let named =
+            |object: Object| OldVersion { name: self.client.below(&object.key).to_owned(), id: object.version_id };
+        let is_selected = |old: &OldVersion| !is_hidden(&old.name) && !self.selector.skips_key(&old.name);
+        Ok((objects.into_iter().map(named).filter(is_selected).collect(), next))
+    }
+
+    pub(crate) async fn locks_of(&self, old: &OldVersion) -> Result<Locks, TransferError> {
+        Ok(self.version(&format!("{}{}", self.client.prefix, old.name), &old.id).await?.locks)
+    }
+
+    /// The version with this id, or the current one if the id is empty.
+    async fn version(&self, key: &str, id: &str) -> Result<Version, TransferError> {
+        let request = self.client.request("read the locks of", Method::HEAD, key).query("versionId", id).encrypted();
+        let reply = match request.read().await {
+            // Only the response to a GET has a body with the reason, and expired credentials are renewed only then.
+            Err(TransferError::Denied { .. } | TransferError::Server { status: 400, .. }) => {
+                self.service.get(key, None).query("versionId", id).range(0, 1).await?;
+                request.read().await?
+            }
+            reply => reply?,
+        };
         let retention =
             match (reply.header("x-amz-object-lock-mode"), reply.header("x-amz-object-lock-retain-until-date")) {
                 (Some(mode), Some(until)) if !mode.is_empty() => {
@@ -106,7 +144,7 @@ impl Objects {
         let has_legal_hold =
             reply.header("x-amz-object-lock-legal-hold").is_some_and(|it| it.eq_ignore_ascii_case("ON"));
         Ok(Version {
-            tag: Object::from_headers(&key, &reply, self.dialect).tag(),
+            tag: Object::from_headers(key, &reply, self.dialect).tag(),
             id: reply.header("x-amz-version-id").unwrap_or_default().to_owned(),
             storage_class: class_of(&reply),
             locks: Locks { retention, has_legal_hold },
@@ -126,9 +164,19 @@ impl Objects {
         });
         let hold = ("legal-hold", format!("<LegalHold{S3_NAMESPACE}><Status>ON</Status></LegalHold>"));
         let key = self.key(path);
+        let changes_mode = locks.retention.as_ref().zip(version.locks.retention.as_ref());
+        let changes_mode = changes_mode.is_some_and(|(new, old)| new.mode == COMPLIANCE && old.mode != COMPLIANCE);
         for (query, document) in retention.into_iter().chain(locks.has_legal_hold.then_some(hold)) {
             let request = self.client.request("lock", Method::PUT, &key).flag(query).query("versionId", &version.id);
-            request.header("content-type", "application/xml").document(document).send().await?;
+            let request = request.header("content-type", "application/xml").document(document);
+            match request.send().await {
+                // Some stores take even the change to compliance mode for a bypass. That needs one more permission, so it
+                // is the second choice. It cannot weaken the lock, since the new date is never earlier.
+                Err(error) if query == "retention" && changes_mode && error.backend_refusing_file().is_some() => {
+                    request.header("x-amz-bypass-governance-retention", "true").send().await?
+                }
+                sent => sent?,
+            };
         }
         Ok(())
     }
@@ -159,6 +207,17 @@ mod tests {
             (Locks::default(), held, false),
         ] {
             let expected = if is_set { wanted.clone() } else { Locks::default() };
+            assert_eq!(wanted.missing_in(&present, time(10)), expected, "{wanted:?} on {present:?}");
+        }
+        for (wanted, present, expected) in [
+            (until(COMPLIANCE, 30), until("GOVERNANCE", 35), until(COMPLIANCE, 35)),
+            (until("GOVERNANCE", 35), until(COMPLIANCE, 30), until(COMPLIANCE, 35)),
+            (until(COMPLIANCE, 35), until("GOVERNANCE", 30), until(COMPLIANCE, 35)),
+            (until("GOVERNANCE", 30), until(COMPLIANCE, 35), Locks::default()),
+            // A retention that has ended passes its mode on to no other.
+            (until("GOVERNANCE", 35), until(COMPLIANCE, 5), until("GOVERNANCE", 35)),
+            (until(COMPLIANCE, 5), until("GOVERNANCE", 35), Locks::default()),
+        ] {
             assert_eq!(wanted.missing_in(&present, time(10)), expected, "{wanted:?} on {present:?}");
         }
     }

@@ -87,7 +87,7 @@ impl Objects {
             single: None,
             has_listed_metadata: location.has_listed_metadata()?,
             charged_bytes: AtomicU64::new(0),
-            has_classes: AtomicBool::new(false),
+            listed_classes: Default::default(),
             raw_keys: RawKeys::new(&location.context),
             skipped: SkipLog::default(),
             selector: Selector::of(location)?,
@@ -123,12 +123,12 @@ impl Location {
 }
 
 /// Whether the bucket goes into the host name.
-fn is_virtual(location: &Location, addressing: Addressing, endpoint: &str) -> Result<bool, &'static str> {
+fn is_virtual(location: &Location, addressing: Addressing, endpoint: &str, bucket: &str) -> Result<bool, &'static str> {
     match addressing {
         Addressing::ByS3Options => {
             let spellings = [("enable_virtual_host_style", "true"), ("force_path_style", "false")];
             let given = spellings.into_iter().find_map(|(option, yes)| Some(location.option(option)? == yes));
-            Ok(given.unwrap_or(s3_endpoints::vendor_region(endpoint).is_some()))
+            Ok(given.unwrap_or(s3_endpoints::needs_virtual_host(endpoint, bucket)))
         }
         Addressing::ByStyleOption => match location.option("addressing_style").unwrap_or("virtual") {
             "path" => Ok(false),
@@ -189,7 +189,8 @@ fn client(
         location.command_environment()?.iter().for_each(protected::add_identity);
     }
     let (account, name) = (Account::open(location, dialect.cloud, bucket)?, location.redacted());
-    let is_virtual = is_virtual(location, dialect.addressing, &account.endpoint).map_err(|why| location.bad(why))?;
+    let is_virtual =
+        is_virtual(location, dialect.addressing, &account.endpoint, bucket).map_err(|why| location.bad(why))?;
     let route = Route::new(account, dialect.addressing, bucket, is_virtual).map(Arc::new);
     let route = route.ok_or_else(|| location.bad("the bucket and the endpoint do not form a URL"))?;
     Ok(Arc::new(Client {
@@ -200,6 +201,10 @@ fn client(
         options: Options::of(location, dialect, &route.account.endpoint)?,
         sends_crc: AtomicBool::new(dialect.negotiates_crc),
         refuses_quoted_etags: AtomicBool::new(false),
+        may_omit_tag_count: AtomicBool::new(
+            dialect.s3_api.as_ref().is_some_and(|api| api.may_omit_tag_count)
+                && !s3_endpoints::is_aws(&route.account.endpoint),
+        ),
         lists_by_markers: AtomicBool::new(false),
         first_listing_time: std::sync::OnceLock::new(),
         lists_metadata: AtomicBool::new(false),
@@ -245,6 +250,8 @@ mod tests {
         }
     }
 
+    const FIPS: &str = "s3-fips.us-east-1.amazonaws.com";
+
     fn route(scheme: &str, options: &[(&str, &str)]) -> Arc<Route> {
         let mut location = Location::new(format!("{scheme}://b-1"));
         location.options.extend(options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
@@ -259,6 +266,7 @@ mod tests {
             (route("obs", &[("region", "cn-north-4")]), "https://b-1.obs.cn-north-4.myhuaweicloud.com"),
             (route("s3", &[("endpoint", "cos.ap-beijing.myqcloud.com")]), "https://b-1.cos.ap-beijing.myqcloud.com"),
             (route("s3", &[]), "https://s3.us-east-1.amazonaws.com/b-1"),
+            (route("s3", &[("endpoint", FIPS)]), "https://b-1.s3-fips.us-east-1.amazonaws.com"),
             (route("s3", &[virtual_host]), "https://b-1.s3.us-east-1.amazonaws.com"),
             (route("s3", &[virtual_host, ("endpoint", "http://127.0.0.1:1")]), "http://127.0.0.1:1/b-1"),
         ] {
@@ -269,7 +277,9 @@ mod tests {
     #[test]
     fn a_refusal_changes_the_host_only_within_the_store() {
         let (aws, own) = (route("s3", &[]), route("s3", &[("endpoint", "store.test")]));
+        let fips = route("s3", &[("endpoint", FIPS)]);
         for (route, body, expected) in [
+            (&fips, "<Region>us-west-2</Region>", Some("https://b-1.s3-fips.us-west-2.amazonaws.com")),
             (&own, "<Code>PathStyleDomainForbidden</Code>", Some("https://b-1.store.test")),
             (&own, "<Region>eu-west-1</Region>", Some("https://store.test/b-1")),
             (&aws, "<Region>eu-west-1</Region>", Some("https://s3.eu-west-1.amazonaws.com/b-1")),

@@ -3,7 +3,7 @@
 use url::{Position, Url};
 
 use super::dialects::Addressing;
-use super::errors::PATH_STYLE;
+use super::errors::{INVALID_REGION, PATH_STYLE};
 use crate::access::credentials::{Account, s3_endpoints};
 use crate::backend::exchange::{Reply, element};
 
@@ -36,14 +36,16 @@ impl Route {
         if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
             return Self::new(account, Addressing::ByS3Options, bucket, true).filter(|route| route.is_virtual);
         }
-        let named = reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region"))?;
+        // R2 names no region. It may be behind a proxy or another host name, where only this answer reveals it.
+        let of_r2 = || (element(&text, "Code") == Some(INVALID_REGION)).then_some(s3_endpoints::R2_REGION);
+        let named = reply.header("x-amz-bucket-region").or_else(|| element(&text, "Region")).or_else(of_r2)?;
         // The region may become part of a host name, so it is checked.
         let is_label = (1..64).contains(&named.len()) && named.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_label || named == region || !matches!(reply.status.as_u16(), 301 | 307 | 400) {
             return None;
         }
-        if account.endpoint == s3_endpoints::of_aws("s3", region) || account.endpoint == "https://s3.amazonaws.com" {
-            account.endpoint = s3_endpoints::of_aws("s3", named);
+        if let Some(variant) = s3_endpoints::Variant::of_s3(&account.endpoint, region) {
+            account.endpoint = s3_endpoints::of_aws("s3", named, variant);
         }
         (account.signer, account.region) = (account.signer.in_s3_region(named), Some(named.to_owned()));
         Self::new(account, Addressing::ByS3Options, bucket, self.is_virtual)

@@ -7,6 +7,7 @@ pub(super) mod listing;
 pub(super) mod response;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -57,7 +58,9 @@ impl S3 {
         if reply.header("content-length").is_none() && !key.ends_with('/') {
             return Err(self.client.bad_entry(self.client.below(key), "the server does not report its size"));
         }
-        Ok(object(&self.client, key, &reply))
+        let has_tag_count = reply.header("x-amz-tagging-count").is_some();
+        self.client.may_omit_tag_count.fetch_and(!has_tag_count, Ordering::Relaxed);
+        Ok(Object { may_have_tags: !has_tag_count, ..object(&self.client, key, &reply) })
     }
 
     /// Counts how often `text` occurs in one of the bucket's configurations. A store that does not know the query may
@@ -152,7 +155,8 @@ impl Service for S3 {
     }
 
     async fn old_versions(&self, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
-        listing::old_versions(&self.client, token).await
+        let Page { objects, next } = listing::old_versions(&self.client, token).await?;
+        Ok(key_ranges::Page { objects: objects.iter().map(|object| object.size).collect(), next })
     }
 
     fn get<'a>(&'a self, key: &'a str, version: Option<&str>) -> Request<'a> {

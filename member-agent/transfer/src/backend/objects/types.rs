@@ -34,9 +34,13 @@ pub(super) struct Object {
     pub(super) is_restoring: bool,
     /// Whether its storage class has a fee for reading. Only listings say so.
     pub(super) has_retrieval_fee: bool,
-    /// Whether a listing of S3 names another storage class than the standard one.
-    pub(super) has_class: bool,
+    /// The storage class that a listing of S3 names, unless it is the standard one.
+    pub(super) listed_class: Option<String>,
+    /// The id of the version, in a listing of versions.
+    pub(super) version_id: String,
     pub(super) has_tags: bool,
+    /// Whether the answer to a HEAD gave no number of tags. Some stores give that number only with the contents.
+    pub(super) may_have_tags: bool,
     /// Whether the object is encrypted with a KMS key or a customer's key, so that its ETag is not the MD5 of its
     /// contents.
     pub(super) has_opaque_etag: bool,

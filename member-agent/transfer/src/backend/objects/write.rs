@@ -4,24 +4,22 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File, RelativePath};
+use http::Method;
 
 use super::Objects;
 use super::checksum::{Payload, Receipt, combined};
+use super::errors::names_storage_class;
 use super::s3::copy::Copying;
 use super::types::{Created, Object, tag};
 use crate::TransferError;
 use crate::backend::attributes::Attributes;
 use crate::backend::types::{PROBE, Written, if_possible, if_present};
 
-const fn refuses_removal(error: &TransferError) -> bool {
-    matches!(error, TransferError::Denied { .. } | TransferError::Refused { .. })
-}
-
 impl Objects {
     /// Writes and deletes a probe object. It goes below the prefix, because a policy may allow nothing else, and
     /// listings leave it out.
     pub(super) async fn write_probe(&self, payload: Payload) -> Result<(), TransferError> {
-        let key = self.probe_key();
+        let key = if payload.is_probe { self.wrong_sum_key() } else { self.probe_key() };
         self.service.put(&key, &Attributes::default(), &payload).await?;
         self.service.delete(&key).await
     }
@@ -31,7 +29,7 @@ impl Objects {
     pub(super) async fn probe_writes(&self) -> Result<(), TransferError> {
         let key = self.probe_key();
         let refusal = match self.service.delete(&key).await {
-            Err(error) if refuses_removal(&error) => error,
+            Err(error) if error.refuses_removal() => error,
             Err(error) if error.is_transient() => return Err(error),
             _ => return self.write_probe(Payload::of("1".into(), None)).await,
         };
@@ -49,17 +47,41 @@ impl Objects {
     /// Whether the store's checksums prove a write, so that nothing has to be read back.
     pub(super) async fn proves_writes(&self) -> Result<bool, TransferError> {
         let (key, payload) = (self.probe_key(), self.payload("1".into()).await?);
-        let created = self.service.put(&key, &Attributes::default(), &payload).await?;
+        let created = match self.service.put(&key, &Attributes::default(), &payload).await {
+            // The store has kept an earlier probe, and does not replace it.
+            Err(error) if error.refuses_file() => return self.rejects_wrong_sums().await,
+            created => created?,
+        };
         let written = self.written(&key, created, 1, payload.crc, true).await;
         match self.service.delete(&key).await {
-            Err(error) if !refuses_removal(&error) => Err(error),
+            Err(error) if !error.refuses_removal() => Err(error),
             _ => Ok(written?.checked),
         }
     }
 
-    /// All probes have one name, so that a store which keeps them keeps only one.
+    /// All valid probes have one name, so that a store which keeps them keeps only one.
     fn probe_key(&self) -> String {
         format!("{}{PROBE}{:016x}", self.client.prefix, 0)
+    }
+
+    /// The name of the probes that a store is expected to reject. A probe that the store has kept must not be in their
+    /// way, because the store would then refuse them for that reason.
+    fn wrong_sum_key(&self) -> String {
+        format!("{}{PROBE}{:016x}", self.client.prefix, u64::MAX)
+    }
+
+    /// Whether the store says that it has no such storage class. The probe has a wrong checksum, so that it is not stored.
+    pub(crate) async fn lacks_class(&self, class: &str) -> Result<bool, TransferError> {
+        let key = self.wrong_sum_key();
+        let payload = Payload::with_wrong_sums(self.dialect.crc);
+        let request = self.client.request("write", Method::PUT, &key).payload(&payload).creating(false);
+        match request.header(self.dialect.class, class).send().await {
+            // A store that compares no checksums has the probe now. If it cannot be deleted, listings leave it out.
+            Ok(_) => self.service.delete(&key).await.map(|()| false).or(Ok(false)),
+            Err(TransferError::Damaged { .. }) => Ok(false),
+            Err(error) if error.is_transient() => Err(error),
+            Err(error) => Ok(names_storage_class(&error)),
+        }
     }
 
     /// Whether the store rejects a body whose checksum is wrong. Some emulators and gateways do not. If the store
@@ -206,6 +228,7 @@ impl Objects {
         match Box::pin(copying.run(None)).await {
             // One lost upload, or a lost answer to its completion, says nothing about the next copy.
             Err(error) if error.lost_part() => Ok(None),
+            Err(error) if error.refuses_file() && matches!(error, TransferError::Refused { .. }) => Ok(None),
             Err(error @ (TransferError::Denied { .. } | TransferError::Server { status: 400..=499 | 501, .. })) => {
                 let (backend, error) = (&self.client.name, &error as &dyn std::error::Error);
                 tracing::info!(backend, error, "the store cannot perform the copy itself (server-side)");

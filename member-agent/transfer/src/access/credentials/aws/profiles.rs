@@ -72,6 +72,15 @@ impl Profiles {
         host.any_var(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or_else(|| self.get("region"))
     }
 
+    /// Which of AWS's endpoints to use ("Dual-stack and FIPS endpoints", AWS SDKs and Tools Reference Guide).
+    pub(super) fn variant(&self, host: &Host, service: &str) -> endpoints::Variant {
+        let is_set = |name: &str| {
+            let value = self.overridden(host, name).or_else(|| self.get(&format!("{service}.{name}")));
+            value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        };
+        endpoints::Variant { is_fips: is_set("use_fips_endpoint"), is_dual_stack: is_set("use_dualstack_endpoint") }
+    }
+
     /// The configured URL of a service ("Service-specific endpoints", AWS SDKs and Tools Reference Guide).
     pub(super) fn endpoint(&self, host: &Host, service: &str) -> Result<Option<String>, Failure> {
         if self.overridden(host, "ignore_configured_endpoint_urls").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
@@ -171,11 +180,13 @@ impl Profiles {
             value.ok_or_else(|| Failure::refused(format!("{name:?} has no `{setting}`")))
         };
         let region = need("sso_region")?;
-        let portal = self.endpoint(host, "sso")?.unwrap_or_else(|| endpoints::of_aws("portal.sso", &region));
+        // IAM Identity Center has no FIPS endpoints besides its ordinary ones in GovCloud.
+        let variant = endpoints::Variant { is_fips: false, ..self.variant(host, "sso") };
+        let portal = self.endpoint(host, "sso")?.unwrap_or_else(|| endpoints::of_aws("portal.sso", &region, variant));
         // The provider uses the start URL only to find the token's file. With an SSO session, that file is named after
         // the session instead.
         let file = session.clone().map_or_else(|| need("sso_start_url"), Ok)?;
-        let oidc = self.endpoint(host, "sso_oidc")?.unwrap_or_else(|| endpoints::of_aws("oidc", &region));
+        let oidc = self.endpoint(host, "sso_oidc")?.unwrap_or_else(|| endpoints::of_aws("oidc", &region, variant));
         let input = [need("sso_account_id")?, need("sso_role_name")?, region, file, portal, oidc];
         Ok(Provider::new(
             "the session of `aws sso login`",

@@ -33,11 +33,14 @@ pub(super) struct Sts {
     /// The service's URL; `None` for AWS's own service in the region.
     pub(super) url: Option<String>,
     pub(super) region: String,
+    pub(super) variant: endpoints::Variant,
 }
 
 impl Sts {
     fn url(&self) -> Result<String, Failure> {
-        self.url.clone().map_or_else(|| Ok(endpoints::of_aws("sts", plain("region", &self.region, "-")?)), Ok)
+        self.url
+            .clone()
+            .map_or_else(|| Ok(endpoints::of_aws("sts", plain("region", &self.region, "-")?, self.variant)), Ok)
     }
 }
 

@@ -10,7 +10,7 @@ use quick_xml::events::Event;
 
 use super::response::{RESTORED, STANDARD, TIERING};
 use crate::TransferError;
-use crate::backend::key_ranges::{self, KeyRange};
+use crate::backend::key_ranges::KeyRange;
 use crate::backend::objects::client::{Client, Request};
 use crate::backend::objects::dialects::S3;
 use crate::backend::objects::types::{
@@ -76,7 +76,9 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
         }
         let literal = raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>"));
         let text = literal.map(Cow::Borrowed).or_else(|| unescape(raw).ok())?;
-        object.has_class |= name == "StorageClass" && !text.eq_ignore_ascii_case(STANDARD);
+        if name == "StorageClass" && !text.eq_ignore_ascii_case(STANDARD) {
+            object.listed_class = Some(text.to_string());
+        }
         match name {
             "Key" => object.key = text.into_owned(),
             "Prefix" if object.is_directory => object.key = text.into_owned(),
@@ -87,6 +89,7 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             "StorageClass" => object.has_retrieval_fee = has_retrieval_fee(&text),
             "RestoreStatus" => is_restored = raw.contains("<IsRestoreInProgress>false<"),
             "RestoreInfo" => is_restored = text.contains(RESTORED),
+            "VersionId" => object.version_id = text.into_owned(),
             "IsLatest" => is_left_out = text == "true",
             "IsTruncated" => listing.is_truncated = Some(!matches!(text.trim(), "false" | "0")),
             "NextContinuationToken" => listing.token = text.into_owned(),
@@ -189,13 +192,13 @@ pub(in crate::backend::objects) async fn page(
     }
 }
 
-pub(super) async fn old_versions(client: &Client, token: &str) -> Result<key_ranges::Page<u64>, TransferError> {
+pub(in crate::backend::objects) async fn old_versions(client: &Client, token: &str) -> Result<Page, TransferError> {
     let (key, version) = token.split_once(MARKER).unwrap_or_default();
     let request = client.request("list versions", Method::GET, "").flag("versions&max-keys=1000");
     let request = request.query("key-marker", key).query("prefix", &client.prefix).query("version-id-marker", version);
     let Listing { objects, is_truncated, marker, version_marker, .. } = fetch(&request, "ListVersionsResult").await?;
     let next = if is_truncated == Some(true) { format!("{marker}{MARKER}{version_marker}") } else { String::new() };
-    Ok(key_ranges::Page { objects: objects.iter().map(|object| object.size).collect(), next })
+    Ok(Page { objects, next })
 }
 
 #[cfg(test)]

@@ -1,0 +1,80 @@
+//! Decides whether an error concerns one file or a whole location.
+//!
+//! Stores have too many error codes to list. So any lasting answer to a request about one object may concern only that
+//! object, unless it is known to concern all of them. A copy settles the doubt with other requests to the same store.
+
+use fluvial_base::file_report::FileReason;
+
+use super::advice::{ARCHIVED_CODE, CUSTOMER_KEY, KMS, LOCKED, POLICY, REPLACING, UNPACKED};
+use crate::TransferError;
+
+impl TransferError {
+    /// Why a file cannot be read, if this error of a read concerns only that file.
+    #[must_use]
+    pub fn unreadable_file(&self) -> Option<FileReason> {
+        match self {
+            Self::Refused { code, .. } if code == ARCHIVED_CODE => Some(FileReason::Archived),
+            // Each object may have its own key and encoding. A wrong clock or region concerns all files.
+            Self::Refused { advice, .. } => {
+                [KMS, CUSTOMER_KEY, UNPACKED].contains(advice).then_some(FileReason::Unreadable)
+            }
+            _ if self.is_transient() => None,
+            Self::Denied { .. }
+            | Self::Io { .. }
+            | Self::BadEntry { .. }
+            | Self::Unreadable { .. }
+            | Self::Server { status: 400..=499, .. } => Some(FileReason::Unreadable),
+            _ => None,
+        }
+    }
+
+    /// Whether this error of a write is known to concern only the file: its name or size, or what is in its place.
+    pub(crate) fn refuses_file(&self) -> bool {
+        use nix::libc::{EFBIG, EILSEQ, EINVAL, EISDIR, ENAMETOOLONG, ENOTDIR, ENOTEMPTY};
+        const CODES: [&str; 6] =
+            ["KeyTooLong", "ObjectName", "ResourceName", "TooLarge", "AsDirectory", "ParentIsObject"];
+        match self {
+            Self::BadEntry { .. } => true,
+            Self::Refused { code, advice, .. } => {
+                ["NotADirectory", "DirectoryNotEmpty", "BlobArchived"].contains(&code.as_str())
+                    || [LOCKED, REPLACING, UNPACKED].contains(advice)
+            }
+            Self::Server { status: 400..=499, code, .. } => CODES.iter().any(|part| code.contains(part)),
+            Self::Io { source, .. } => {
+                matches!(
+                    source.raw_os_error(),
+                    Some(EFBIG | EILSEQ | EINVAL | EISDIR | ENAMETOOLONG | ENOTDIR | ENOTEMPTY)
+                )
+            }
+            _ => false,
+        }
+    }
+
+    /// The name of the backend that gave this error, if the error is lasting and may concern only one file.
+    pub(crate) fn backend_refusing_file(&self) -> Option<&str> {
+        match self {
+            _ if self.is_transient() => None,
+            Self::Refused { backend, code, advice, .. } => {
+                let may_be_local = code == ARCHIVED_CODE || [POLICY, KMS, CUSTOMER_KEY].contains(advice);
+                (may_be_local || self.refuses_file()).then_some(backend.as_str())
+            }
+            // A redirect is about the bucket.
+            Self::Server { status: 300..=399, .. } => None,
+            Self::Denied { backend, .. }
+            | Self::ReadOnly { backend, .. }
+            | Self::Server { backend, .. }
+            | Self::BadEntry { backend, .. } => Some(backend),
+            _ => None,
+        }
+    }
+
+    /// Whether this error of a probe for write access says only that the probe cannot be deleted.
+    pub(crate) fn refuses_removal(&self) -> bool {
+        matches!(
+            self,
+            Self::Denied { op: "remove", .. }
+                | Self::Refused { op: "remove", .. }
+                | Self::Server { op: "remove", status: 409, .. }
+        )
+    }
+}
