@@ -111,7 +111,7 @@ async fn read(state: &ViewsState, command: &Command) -> Result<LocationAnswer, A
     let Command { request, caller, .. } = command;
     let found = command.locations();
     for location in &found {
-        locations::require_usable(location).map_err(|refusal| refused(refusal.message))?;
+        locations::require_usable(request, location).map_err(|refusal| refused(refusal.message))?;
     }
     let mut answer = LocationAnswer::default();
     match found[..] {

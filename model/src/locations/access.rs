@@ -71,8 +71,8 @@ impl<'a> Given<'a> {
         }
         let mut takers: Vec<_> = ends.iter_mut().filter_map(|end| Some((used(end)?, end))).collect();
         takers.retain(|((name, _), end)| !end.has(name));
-        if takers.iter().any(|((name, _), end)| is_preferred(name, end)) {
-            takers.retain(|((name, _), end)| is_preferred(name, end));
+        if takers.iter().any(|((name, value), end)| is_preferred(name, value, end)) {
+            takers.retain(|((name, value), end)| is_preferred(name, value, end));
         }
         for ((name, value), end) in takers {
             let is_secret = self.is_secret || backends::secrecy(&name) != backends::Secrecy::None;
@@ -112,9 +112,11 @@ fn usable(end: &End) -> Vec<&'static str> {
 }
 
 /// Whether an option that several ends know is meant for this end rather than for the others.
-fn is_preferred(name: &str, end: &End) -> bool {
+fn is_preferred(name: &str, value: &str, end: &End) -> bool {
     match name {
         ANONYMOUS => end.side == Side::Source,
+        // Azure has no S3 API, so the address of a storage account cannot be meant for an S3 end.
+        "endpoint" if value.contains(".blob.core.") => matches!(end.api(), Some(Api::AzureBlob)),
         // One server does not speak the protocols of two clouds, and `--endpoint-url` is a flag of AWS's tools.
         "endpoint" => matches!(end.api(), Some(Api::S3 { .. })),
         _ => false,
@@ -154,6 +156,28 @@ pub fn ends(request: &LocationRequest, uris: &[(Side, Uri)], is_own_fleet: bool)
         }
     }
     Ok(ends)
+}
+
+/// Advice for an end that could not be opened, if an option that chooses its server or account also went to the other
+/// end. AWS's tools have one server for a command, so their users write such options without a side.
+pub(super) fn advice_on_sides(request: &LocationRequest, end: &End) -> Option<String> {
+    let is_s3 = |text: &String| Uri::parse(text).is_ok_and(|uri| uri.scheme() == "s3");
+    if end.uri.scheme() != "s3" || !request.sources.iter().any(is_s3) || !request.targets.iter().any(is_s3) {
+        return None;
+    }
+    let other = if end.side == Side::Source { "target" } else { "source" };
+    let given = Given::all(request);
+    let without_side = given.iter().filter(|given| given.side.is_none()).filter_map(|given| given.native("s3"));
+    let names: Vec<_> =
+        without_side.map(|(name, _)| name).filter(|name| name == "endpoint" || name == "profile").collect();
+    let options: Vec<_> = names.iter().map(|name| format!("--option {other}.{name}=…")).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "; both buckets get the same {}, so for the {other} alone write {}",
+            names.join(" and "),
+            options.join(" ")
+        )
+    })
 }
 
 /// Whether the user gave an option for this side, as opposed to the environment. `option` is the native name.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::access::Side;
+use fluvial_kinds::locations::LocationRequest;
+
+use super::access::{Side, advice_on_sides};
 use super::context::{Inputs, Location, Plan, Refusal};
 use super::other_work::{OtherWork, have_same_flags};
 use super::stored::server;
@@ -16,7 +18,7 @@ fn address(uri: &Uri, options: &BTreeMap<String, String>) -> String {
 ///
 /// # Errors
 /// The agent's reason, with the server and the identity that it tried.
-pub fn require_usable(location: &Location) -> Result<(), Refusal> {
+pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<(), Refusal> {
     let end = &location.end;
     let verb = if end.side == Side::Source { "read" } else { "written" };
     let how = if fluvial_kinds::lending::is_agent(&end.options) && !end.options.contains_key("endpoint") {
@@ -27,7 +29,11 @@ pub fn require_usable(location: &Location) -> Result<(), Refusal> {
     } else {
         String::new()
     };
-    let advice = if location.probed.cannot_delete { "; to copy without removing files, add --no-delete" } else { "" };
+    let advice = if location.probed.cannot_delete {
+        "; to copy without removing files, add --no-delete".to_owned()
+    } else {
+        advice_on_sides(request, end).unwrap_or_default()
+    };
     match &location.probed.problem {
         Some(problem) => Err(format!("{} cannot be {verb}{how}: {problem}{advice}", end.uri).into()),
         None => Ok(()),
@@ -45,7 +51,7 @@ impl Plan {
 
     /// Accepts a location with the command's own identity, if that works.
     pub(super) fn use_identity(&mut self, inputs: &Inputs<'_>, location: &Location) -> Result<(), Refusal> {
-        require_usable(location)?;
+        require_usable(inputs.request, location)?;
         let end = &location.end;
         self.note_server(&end.uri, &end.options, &end.identity());
         let goes_on = inputs.sync.is_none_or(|spec| spec.follow.is_some() || !spec.common.schedule.is_empty());

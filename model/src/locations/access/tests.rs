@@ -34,6 +34,12 @@ fn stored(mut end: End) -> String {
 fn each_end_gets_the_options_that_it_uses() {
     for (schemes, options, source, target) in [
         ("s3 az", "profile=p account_name=a", "credentials=agent profile=p", "account_name=a credentials=agent"),
+        (
+            "s3 az",
+            "endpoint=a.blob.core.windows.net",
+            "credentials=agent",
+            "credentials=agent endpoint=a.blob.core.windows.net",
+        ),
         ("s3 gs", "endpoint=e token=t", "credentials=agent endpoint=e", "[token]"),
         ("s3 gs", "source.endpoint=e endpoint=f token=t", "credentials=agent endpoint=e", "endpoint=f [token]"),
         ("s3 s3", "region=r target.region_name=q", "credentials=agent region=r", "credentials=agent region=q"),
