@@ -33,8 +33,8 @@ mod shell;
 pub mod tenancy;
 
 pub use fluvial_base::{
-    archive, audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, memory, old_messages,
-    own_names, owner, place, proxy, reason, source_filter, storage_check, store, transfer,
+    account, archive, audit, backends, backoff, causes, claim, file_report, health, incarnation, manifest, memory,
+    old_messages, own_names, owner, place, proxy, reason, source_filter, storage_check, store, transfer,
 };
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::manifest::block::MAX_TARGET_BYTES;
-use crate::manifest::{BlockHash, BuildError, Entry, ReadError, RelativePath, Root, TreeBuilder, walk};
+use crate::manifest::{BlockHash, BuildError, Entry, ReadError, RelativePath, Root, TreeBuilder, short_hash, walk};
 
 /// The number of example files in a summary. Together with [`MAX_EXAMPLE_BYTES`], this keeps a summary below 2 KiB.
 const EXAMPLES: usize = 5;
@@ -44,6 +44,10 @@ pub enum FileReason {
     MetadataDropped,
     /// The file is at the target, but Fluvial did not write it. It stays there.
     Foreign,
+    /// The file is at the target, and a filter excludes it. It stays there.
+    Excluded,
+    /// The file has left the source, and was not removed from the target.
+    Retained,
     Added,
     Changed,
     Renamed,
@@ -54,6 +58,12 @@ pub enum FileReason {
 }
 
 impl FileReason {
+    /// The reason with this name. `None` for a reason of a later release.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        serde_json::from_value(name.into()).ok()
+    }
+
     /// Whether a file with this reason prevents an operation from ending as Complete.
     #[must_use]
     pub const fn is_failure(self) -> bool {
@@ -107,6 +117,9 @@ pub struct Summary {
     pub examples: Vec<String>,
     /// The root hash of the blocks that hold the full report.
     pub rows_root: String,
+    /// A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub unsupported_hash: String,
 }
 
 impl Summary {
@@ -121,17 +134,36 @@ impl Summary {
         (!self.reasons.is_empty()).then_some(self)
     }
 
+    /// The summary of the `Unsupported` rows alone, which are about the source and not about any copy. Its blocks are
+    /// those of the whole report. `None` if there are no such rows.
+    #[must_use]
+    pub fn unsupported(&self) -> Option<Self> {
+        let count = self.count(FileReason::Unsupported);
+        let reasons = [(format!("{:?}", FileReason::Unsupported), count)].into();
+        let examples = if self.failed == 0 { self.examples.clone() } else { Vec::new() };
+        (count > 0).then(|| Self { failed: 0, left_out: count, reasons, examples, ..self.clone() })
+    }
+
     /// A remark about the report for an operation's result message, starting with a separator. Empty if there is
     /// nothing to say.
     #[must_use]
     pub fn remark(&self, operation: &str) -> String {
         let count =
             |reason, what| Some(self.count(reason)).filter(|count| *count > 0).map(|count| format!("; {count} {what}"));
-        let mut text =
-            Some(self.line()).filter(|line| !line.is_empty()).map(|line| format!("; {line}")).unwrap_or_default();
+        let mut text = self.clause();
         text.extend(count(FileReason::MetadataDropped, "without some of their metadata"));
         text.extend(count(FileReason::Foreign, "kept at the target that this sync did not write"));
         if text.is_empty() { text } else { format!("{text}; see `fluvial op report {operation}`") }
+    }
+
+    /// Like [`Self::remark`], for a message that has the counts already.
+    #[must_use]
+    pub fn examples(&self, operation: &str) -> String {
+        format!("{}; see `fluvial op report {operation}`", self.clause())
+    }
+
+    fn clause(&self) -> String {
+        Some(self.line()).filter(|line| !line.is_empty()).map(|line| format!("; {line}")).unwrap_or_default()
     }
 
     /// One line for a status; empty if nothing failed or was left out.
@@ -150,6 +182,9 @@ impl Summary {
 
     fn add(&mut self, file: &ReportedFile) {
         *self.reasons.entry(format!("{:?}", file.reason)).or_default() += 1;
+        if file.reason == FileReason::Unsupported {
+            self.unsupported_hash = short_hash(&format!("{} {}", self.unsupported_hash, file.path), 16);
+        }
         if file.reason.is_failure() && self.failed == 0 {
             self.examples.clear();
         }

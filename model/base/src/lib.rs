@@ -7,6 +7,7 @@
 //!
 //! Deliberately absent: API kinds, decisions, I/O, clocks, randomness and logging.
 
+pub mod account;
 pub mod archive;
 pub mod audit;
 pub mod backends;

@@ -1,0 +1,318 @@
+//! ⑧ The account of a copy: how many of the entries at its two ends fall into each class.
+//!
+//! Every verdict about two places is computed from an account. The counts are here, and the entries that are not simply
+//! equal are the rows of a [file report](crate::file_report).
+//!
+//! Invariant: each entry is in one class, and the classes add up to the listings of both ends. An account that does not
+//! add up never allows a verdict without a reservation.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::file_report::{FileReason, Summary};
+use crate::transfer::Changes;
+
+/// What has become of an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// Both ends have it, and it was not written this time.
+    Equal,
+    /// Both ends have it, because it was written this time.
+    Copied,
+    /// The source has it, and the copy cannot hold it.
+    LeftOut,
+    /// The source has it, and it could not be copied or compared.
+    Failed,
+    /// It has left the source, and was removed from the target.
+    Removed,
+    /// Only the target's listing has it, because a filter excludes it.
+    Excluded,
+    /// Only the target has it, and Fluvial did not write it.
+    Foreign,
+    /// It has left the source, and stays at the target.
+    Retained,
+}
+
+impl Class {
+    /// The class of an entry that a report names with this reason.
+    #[must_use]
+    pub const fn of(reason: FileReason) -> Self {
+        match reason {
+            _ if reason.is_failure() => Self::Failed,
+            _ if reason.is_left_out() => Self::LeftOut,
+            FileReason::Removed => Self::Removed,
+            FileReason::Excluded => Self::Excluded,
+            FileReason::Foreign => Self::Foreign,
+            FileReason::Retained => Self::Retained,
+            FileReason::Compared | FileReason::MetadataDropped => Self::Equal,
+            _ => Self::Copied,
+        }
+    }
+
+    /// Whether the target lacks what the source has at such a path.
+    #[must_use]
+    pub const fn is_lacking(self) -> bool {
+        matches!(self, Self::LeftOut | Self::Failed)
+    }
+
+    /// The name of the class in SQL.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Equal => "equal",
+            Self::Copied => "copied",
+            Self::LeftOut => "left_out",
+            Self::Failed => "failed",
+            Self::Removed => "removed",
+            Self::Excluded => "excluded",
+            Self::Foreign => "foreign",
+            Self::Retained => "retained",
+        }
+    }
+}
+
+/// The entries of a source and of its copy after a pass. An entry is anything but a directory: a file, a link, a special
+/// file or a key. A directory that could not be read or made counts as one entry too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Account {
+    /// The entries that the source lists: the sum of `equal`, `copied`, `leftOut` and `failed`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub source: u64,
+    /// The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and `retained`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub target: u64,
+    /// The entries that the target had already.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub equal: u64,
+    /// The entries that were written or renamed.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub copied: u64,
+    /// The entries of the source that the copy cannot hold, or that vanished or kept changing.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub left_out: u64,
+    /// The entries of the source that could not be copied.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub failed: u64,
+    /// The entries that were removed from the target.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub removed: u64,
+    /// The entries at the target that a filter excludes.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub excluded: u64,
+    /// The entries that only the target has, and that Fluvial did not write.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub foreign: u64,
+    /// The entries that have left the source, and stay at the target.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub retained: u64,
+    /// Of `leftOut` and `failed`: those in whose place the target has something, which may differ.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub outdated: u64,
+    /// The empty directories that only the target has.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub extra_directories: u64,
+    /// The entries whose copies lack some of their attributes, such as tags.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lost_attributes: u64,
+}
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+impl Account {
+    /// Counts entries of a class.
+    pub const fn add(&mut self, class: Class, count: u64) {
+        *match class {
+            Class::Equal => &mut self.equal,
+            Class::Copied => &mut self.copied,
+            Class::LeftOut => &mut self.left_out,
+            Class::Failed => &mut self.failed,
+            Class::Removed => &mut self.removed,
+            Class::Excluded => &mut self.excluded,
+            Class::Foreign => &mut self.foreign,
+            Class::Retained => &mut self.retained,
+        } += count;
+    }
+
+    /// Records what a pass has done to make the entries equal. Some of the equal entries become copied ones.
+    pub fn record(&mut self, changes: &Changes) {
+        let at_both_ends = self.equal + self.copied;
+        self.copied = (changes.added + changes.changed + changes.renamed).min(at_both_ends);
+        self.equal = at_both_ends - self.copied;
+        self.removed = changes.removed + changes.removed_foreign;
+    }
+
+    /// Adds entries of the source that the pass could not see, because it read a copy that lacks them.
+    pub const fn leave_out(&mut self, count: u64) {
+        self.source += count;
+        self.left_out += count;
+    }
+
+    /// The account of `equal` entries and of a report that has one row for every other entry. This is all that a
+    /// comparison knows, and all that the agents of earlier releases send about a pass.
+    #[must_use]
+    pub fn of_report(equal: u64, report: &Summary) -> Self {
+        let mut account = Self {
+            equal,
+            left_out: report.left_out,
+            failed: report.failed,
+            excluded: report.count(FileReason::Excluded),
+            foreign: report.count(FileReason::Foreign),
+            retained: report.count(FileReason::Retained),
+            outdated: report.count(FileReason::Different),
+            lost_attributes: report.count(FileReason::MetadataDropped),
+            ..Self::default()
+        };
+        account.source = account.sum_at_source();
+        account.target = account.sum_at_target();
+        account
+    }
+
+    const fn sum_at_source(&self) -> u64 {
+        self.equal + self.copied + self.lacking()
+    }
+
+    const fn sum_at_target(&self) -> u64 {
+        self.equal + self.copied + self.outdated + self.excluded + self.foreign + self.retained
+    }
+
+    /// Whether the classes add up to both listings.
+    #[must_use]
+    pub const fn adds_up(&self) -> bool {
+        self.source == self.sum_at_source() && self.target == self.sum_at_target()
+    }
+
+    /// The entries of the source that are not known to be at the target.
+    #[must_use]
+    pub const fn lacking(&self) -> u64 {
+        self.left_out + self.failed
+    }
+
+    /// Each kind of difference between the two ends, with its count. There are none if the ends are equal.
+    #[must_use]
+    pub fn reservations(&self) -> Vec<String> {
+        let unexplained = self.source.abs_diff(self.sum_at_source()) + self.target.abs_diff(self.sum_at_target());
+        let directories = match self.extra_directories {
+            1 => "empty directory that only the target has",
+            _ => "empty directories that only the target has",
+        };
+        let differences = [
+            (self.failed, "that failed"),
+            (self.left_out, "left out"),
+            (self.lost_attributes, "without some of their metadata"),
+            (self.retained, "kept at the target that left the source"),
+            (self.foreign, "kept at the target that this sync did not write"),
+            (self.excluded, "kept at the target that the filter excludes"),
+            (self.extra_directories, directories),
+            (unexplained, "that could not be accounted for"),
+        ];
+        differences.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect()
+    }
+
+    /// A verdict such as "is up to date", followed by the reservations if there are any.
+    #[must_use]
+    pub fn qualify(&self, verdict: &str) -> String {
+        match &self.reservations()[..] {
+            [] => verdict.to_owned(),
+            [only] => format!("{verdict}, except for {only}"),
+            [first @ .., last] => format!("{verdict}, except for {} and {last}", first.join(", ")),
+        }
+    }
+}
+
+impl Changes {
+    /// Adds the counts that concern finished work.
+    pub const fn add_work(&mut self, work: &Self) {
+        self.added += work.added;
+        self.changed += work.changed;
+        self.renamed += work.renamed;
+        self.removed += work.removed;
+        self.compared += work.compared;
+        self.bytes += work.bytes;
+        self.server_side += work.server_side;
+    }
+
+    /// Adds the work of a pass's interrupted runs to the result of its last run, which has found their files unchanged.
+    /// A file that has changed again since then is counted only once.
+    pub fn add_earlier_runs(&mut self, earlier: &Self) {
+        let mut take = |count: u64| {
+            let taken = count.min(self.unchanged);
+            self.unchanged -= taken;
+            taken
+        };
+        let added = take(earlier.added);
+        let changed = take(earlier.changed);
+        let renamed = take(earlier.renamed);
+        let compared = take(earlier.compared);
+        self.add_work(&Self { added, changed, renamed, compared, ..*earlier });
+        self.previous_files = (self.previous_files + earlier.removed).saturating_sub(added);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EQUAL: Account = Account {
+        source: 5,
+        target: 5,
+        equal: 5,
+        copied: 0,
+        left_out: 0,
+        failed: 0,
+        removed: 0,
+        excluded: 0,
+        foreign: 0,
+        retained: 0,
+        outdated: 0,
+        extra_directories: 0,
+        lost_attributes: 0,
+    };
+
+    // Promise: accounts/verdict
+    #[test]
+    fn only_an_account_without_differences_gives_a_bare_verdict() {
+        for (account, expected) in [
+            (EQUAL, "equal"),
+            (Account { equal: 2, copied: 3, removed: 7, ..EQUAL }, "equal"),
+            (Account { source: 6, left_out: 1, ..EQUAL }, "equal, except for 1 left out"),
+            (Account { equal: 4, failed: 1, outdated: 1, ..EQUAL }, "equal, except for 1 that failed"),
+            (Account { extra_directories: 1, ..EQUAL }, "equal, except for 1 empty directory that only the target has"),
+            (
+                Account { target: 7, excluded: 2, ..EQUAL },
+                "equal, except for 2 kept at the target that the filter excludes",
+            ),
+            (
+                Account { target: 8, foreign: 1, retained: 2, lost_attributes: 4, ..EQUAL },
+                "equal, except for 4 without some of their metadata, 2 kept at the target that left the source and 1 kept \
+                 at the target that this sync did not write",
+            ),
+            (Account { source: 7, ..EQUAL }, "equal, except for 2 that could not be accounted for"),
+            (Account { target: 4, ..EQUAL }, "equal, except for 1 that could not be accounted for"),
+        ] {
+            assert_eq!(account.qualify("equal"), expected);
+            assert_eq!(account.adds_up(), !expected.contains("accounted"), "{account:?}");
+        }
+    }
+
+    #[test]
+    fn the_work_of_a_pass_never_unbalances_its_account() {
+        for (written, copied) in [(0, 0), (3, 3), (9, 5)] {
+            let mut account = EQUAL;
+            account.record(&Changes { added: written, removed: 1, removed_foreign: 2, ..Changes::default() });
+            assert_eq!(account, Account { equal: 5 - copied, copied, removed: 3, ..EQUAL });
+        }
+    }
+
+    #[test]
+    fn a_file_of_an_earlier_run_counts_once() {
+        let earlier = Changes { added: 6, bytes: 60, ..Changes::default() };
+        // One of the six files has changed again before the last run.
+        let mut last =
+            Changes { added: 4, changed: 1, unchanged: 5, previous_files: 6, bytes: 50, ..Changes::default() };
+        last.add_earlier_runs(&earlier);
+        assert_eq!(last, Changes { added: 9, changed: 1, previous_files: 1, bytes: 110, ..Changes::default() });
+    }
+}
