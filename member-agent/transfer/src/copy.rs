@@ -11,8 +11,10 @@
 //! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done until
 //! verified by a target-side checksum or a read-back. [`mod@file`] copies one file, and [`record`] makes progress
 //! durable. Large copies lease their transfers to the other [`nodes`] of the cluster. In a mirror, [`live_tables`] and
-//! [`commits`] keep tables readable. Between buckets, the keys that are no files are copied [`verbatim`].
+//! [`commits`] keep tables readable. Between buckets, the keys that are no files are copied [`verbatim`]. At the end,
+//! [`account`] puts every entry of both ends into one class.
 
+mod account;
 mod archived;
 mod buffered;
 mod commits;
@@ -69,7 +71,7 @@ use futures::future::BoxFuture;
 use self::buffered::Buffered;
 pub use self::buffered::STOP_LIMIT;
 pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
-pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, RawKeyCounts, Verify};
+pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
 pub use self::nodes::{Cluster, MESSAGE_QUEUE, Order, Replies, Reply, Settings};
 pub use self::progress::{Clock, Phase, Progress};
 pub use self::restored::Restored;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
 #![allow(clippy::too_many_lines, reason = "a scenario is easiest to follow as one list of steps")]
 
+mod accounts;
 mod azure;
 mod changed_chunks;
 mod checksums;

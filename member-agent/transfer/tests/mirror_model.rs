@@ -122,6 +122,7 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
             let report = copy(job.clone(), context.clone()).await.unwrap();
             took = started.elapsed();
             assert!(report.is_complete(), "{:?}", report.files);
+            assert!(report.account.unwrap().adds_up(), "{:?}", report.account);
             assert_eq!(
                 files(&target).await,
                 wanted.iter().chain(&theirs).map(|(path, digest)| (path.clone(), *digest)).collect()

@@ -38,7 +38,7 @@ async fn get(location: &Location, name: &str) -> Option<Bytes> {
 }
 
 /// The report's rows as `REASON PATH`.
-fn rows(bench: &Bench, report: &CopyReport) -> Vec<String> {
+pub fn rows(bench: &Bench, report: &CopyReport) -> Vec<String> {
     let root = report.files.rows_root.parse().ok();
     let rows = root.into_iter().flat_map(|root| file_report::read(root, bench.blocks().getter()));
     rows.map(|row| serde_json::from_str::<ReportedFile>(&row.unwrap()).unwrap())

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fluvial_base::account::Account;
 use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::{Limit, MirrorRules};
 use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::copy::{Mode, RawKeyCounts, copy_between};
+use fluvial_transfer::copy::{Mode, copy_between};
 use fluvial_transfer::inspect::compare::{Baseline, compare_sources};
 use fluvial_transfer::inspect::contents;
 use fluvial_transfer::records::listing::OpenMount;
@@ -152,7 +153,7 @@ async fn every_key_is_copied_with_its_attributes_and_none_enters_the_version() {
     buckets.assert_equal();
     assert_eq!(buckets.keys("").len() as u64, 2 * all, "no probe stays, and nothing is written outside the target");
     assert_eq!((first.changes.added, first.totals.files, &first.files), (all, FILES.len() as u64, &Summary::default()));
-    assert_eq!(first.raw_keys, RawKeyCounts { source: raw, target: raw });
+    assert_eq!(first.account, Some(Account { source: all, target: all, copied: all, ..Account::default() }));
     for end in [&buckets.old, &buckets.new] {
         let scanned = scan(&at_root(end.clone()), &buckets.bench.blocks(), CancellationToken::new()).await.unwrap();
         assert_eq!(Some(scanned.root), first.listed_root);
@@ -209,7 +210,8 @@ async fn random_changes_of_keys_reach_the_copy_in_full_and_in_notified_passes() 
             let report = buckets.run(job).await;
             assert_eq!(report.files, Summary::default(), "{:?}", buckets.reported(&report.files, FileReason::Foreign));
             buckets.assert_equal();
-            assert_eq!(report.totals.files + report.raw_keys.target, buckets.keys("new/").len() as u64);
+            let account = report.account.unwrap();
+            assert_eq!((account.target, account.reservations()), (buckets.keys("new/").len() as u64, Vec::new()));
             let scanned = scan(&at_root(buckets.new.clone()), &buckets.bench.blocks(), CancellationToken::new()).await;
             assert_eq!(report.listed_root, Some(scanned.unwrap().root));
             last = Some(report);

@@ -193,7 +193,6 @@ impl Shared {
                 return Err(FileError::Changed);
             };
             self.large(row, &file, &attributes, None).await?;
-            self.report_dropped(row, &attributes).await?;
             return Ok(Outcome::Written);
         }
         let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
@@ -222,7 +221,6 @@ impl Shared {
         let attributes = self.attributes(row).await?;
         if file.size > self.part_size(file.size) {
             self.large(row, &file, &attributes, Some(delta)).await?;
-            self.report_dropped(row, &attributes).await?;
         } else {
             let read = self.read_changed(row, delta, 0, file.size).await?;
             let outcome = self.write_whole(row, Entry::File(file), &attributes, read, candidates).await?;
@@ -349,8 +347,8 @@ impl Shared {
         }
         // The next file need not wait for the journal.
         drop(slot);
-        self.done(row, Entry::File(file), tag).await?;
         self.report_dropped(row, attributes).await?;
+        self.done(row, Entry::File(file), tag).await?;
         Ok(Outcome::Written)
     }
 

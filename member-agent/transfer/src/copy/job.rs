@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fluvial_base::account::Account;
 use fluvial_base::archive::{RestoreTier, Restores};
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{RelativePath, Root, Totals};
@@ -126,6 +127,9 @@ pub struct CopyJob {
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
     /// series are copied from it inside the store, not read from the sources.
     pub series: Option<String>,
+    /// The operation that runs the job. If its pass is interrupted, the report of its next run includes the work that was
+    /// done. Empty if each run reports only its own work.
+    pub operation: String,
     /// What the job does to the target.
     pub mode: Mode,
     /// Files that cannot be copied go into [`CopyReport::files`] instead of failing the job. A new copy then stays
@@ -172,6 +176,7 @@ impl CopyJob {
             is_volume: false,
             filters: Vec::new(),
             series: None,
+            operation: String::new(),
             mode: Mode::Create,
             reports_failures: false,
             dry_run: false,
@@ -279,16 +284,6 @@ impl CopyContext {
     }
 }
 
-/// How many keys the buckets of a copy have outside the tree, such as directory markers or `a//b`. The counts in
-/// [`Changes`] include them, and the manifest does not. Both are 0 unless the pass copies such keys.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RawKeyCounts {
-    /// The keys of the sources, without those that are reported as `Unsupported`.
-    pub source: u64,
-    /// The keys of the target after the pass, including other people's.
-    pub target: u64,
-}
-
 /// The result of a finished copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
@@ -324,9 +319,9 @@ pub struct CopyReport {
     /// The changes that the job made or, if it made none, the changes that it planned.
     #[serde(default)]
     pub changes: Changes,
-    /// The keys that the ends have besides the entries of the manifest.
+    /// The entries of both ends by class. It is set if the job has copied, and so not after a plan, a stop or a check.
     #[serde(default)]
-    pub raw_keys: RawKeyCounts,
+    pub account: Option<Account>,
     /// For a dry run: the traffic that a real run would cause.
     #[serde(default)]
     pub traffic: Option<Traffic>,

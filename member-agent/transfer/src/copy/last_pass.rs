@@ -94,6 +94,8 @@ pub(super) fn keep(
     listing.forget_changes()?;
     at_target.forget_changes()?;
     at_target.mark_changed(unsettled)?;
+    // The journal has the lost attributes, so the next pass need not look at their files.
+    listing.clear_reported(FileReason::MetadataDropped)?;
     at_target.mark_changed(&listing.reported_paths()?)?;
     blocks.hold(manifests.root, last_pass.map(|last| last.root));
     blocks.hold(manifests.listed, last_pass.map(|last| last.listed));

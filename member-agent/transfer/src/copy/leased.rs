@@ -156,8 +156,8 @@ impl Shared {
         match Box::pin(self.offer(pool, Load::File, listed.size, task)).await {
             Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _held)) => {
                 self.meter.copied(listed.size);
-                self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
                 dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))?;
+                self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
                 Ok(Offered::Done(()))
             }
             Offered::Done(_) => Ok(Offered::Here(None)),

@@ -173,7 +173,7 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
             return Ok(());
         };
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
-        shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))
+        shared.listing.report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))
     };
     if lacks(&Locks::default()).is_empty() && wanted_class.is_none() {
         if may_be_locked {
@@ -193,7 +193,7 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
         && !(target.has_refused_class(class) && shared.listing.reported(&row.path)?.is_some())
     {
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");
-        shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))?;
+        shared.report(&row.path, FileReason::MetadataDropped, &why)?;
     }
     let missing = lacks(&present.locks);
     if missing.is_empty() {

@@ -115,6 +115,7 @@ impl Shared {
             self.give_up(&row.path, &upload).await?;
             return Err(self.mismatch(&row.path).into());
         }
+        self.report_dropped(row, attributes).await?;
         Ok(self.done(row, Entry::File(File { digest: Some(digest), ..*file }), target_tag).await?)
     }
 

@@ -24,8 +24,8 @@ use super::tables::Tables;
 use super::times::Stopwatch;
 use super::top_modes::TopModes;
 use super::{
-    archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners, plan,
-    removal, retained, sample, vacuum, verbatim, verify, version_keys, while_listing,
+    account, archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners,
+    plan, removal, retained, sample, vacuum, verbatim, verify, version_keys, while_listing,
 };
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
@@ -54,7 +54,10 @@ pub(super) async fn run(
         Box::pin(succession.inherit(&mut job, &ctx.blocks)).await?;
     }
     let run = Run { job, ctx, sources, target, buffered };
+    // The pass finds the files of interrupted runs unchanged, and so those that are copied while listing.
+    let mut earlier = run.ctx.journal.unreported_work(&run.job.id, &run.job.operation)?;
     let early = Box::pin(while_listing::copy(&run, &gate, succession.as_deref_mut())).await?;
+    early.iter().for_each(|early| earlier.add_work(&early.work));
     verbatim::allow(&run);
     version_keys::allow(&run)?;
     let Run { job, ctx, sources, target, .. } = &run;
@@ -103,13 +106,10 @@ pub(super) async fn run(
         Tables::default()
     };
 
-    if let Some(early) = &early {
-        listing.add_report_of(&early.report)?;
-    }
     let last_pass = last.map(|last| last.manifests);
     let listings = Listings { source: listing, target: at_target, last_pass, tables, source_tables, top_modes };
     let (shared, record) = Shared::new(run, flow, meter, listings)?;
-    let work = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut(), &mut stopwatch));
+    let work = Box::pin(plan_and_apply(&shared, &gate, succession.as_deref_mut(), &mut stopwatch, &earlier));
     let report = shared.supervise(record, work).await;
     remove_listings(&shared.journal, &shared.job.id);
     if report.is_ok() && !shared.job.dry_run {
@@ -168,6 +168,7 @@ async fn plan_and_apply(
     gate: &Gate,
     succession: Option<&mut Succession>,
     stopwatch: &mut Stopwatch,
+    earlier: &Changes,
 ) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
     let (mut planned, traffic) = Box::pin(make_plan(shared)).await?;
@@ -182,6 +183,7 @@ async fn plan_and_apply(
     let intent = intent(shared, stopped_by)?;
     let permit = gate.open(intent).await?;
     if job.dry_run || stopped_by.is_some() {
+        shared.blocking(account::report_losses).await?;
         let report = shared.blocking(move |shared| report(shared, None, planned, stopped_by)).await?;
         let is_complete = report.is_complete() && job.restore.is_none();
         warn_unless_kept(shared.blocking(move |shared| last_pass::put_back(shared, is_complete)).await);
@@ -241,29 +243,61 @@ async fn plan_and_apply(
     }
 
     stopwatch.wrote_since(planned_time);
+    let has_failures = files.failed > 0;
+    let applied = Applied { changes, restores, stopped_by, has_written, has_removals, has_failures };
+    Box::pin(verify_and_commit(shared, applied, stopwatch, earlier)).await
+}
+
+/// What the steps of a pass have done.
+struct Applied {
+    changes: Changes,
+    restores: Restores,
+    stopped_by: Option<Limit>,
+    has_written: bool,
+    has_removals: bool,
+    has_failures: bool,
+}
+
+/// Proves the result of a pass against the target, accounts for it together with the `earlier` work of its interrupted
+/// runs, and records it.
+async fn verify_and_commit(
+    shared: &Arc<Shared>,
+    applied: Applied,
+    stopwatch: &mut Stopwatch,
+    earlier: &Changes,
+) -> Result<CopyReport, TransferError> {
+    let job = &shared.job;
+    let Applied { changes, restores, stopped_by, has_written, has_removals, has_failures } = applied;
     shared.meter.phase(Phase::Verifying);
     let at_target =
         if has_written || has_removals { Box::pin(ends::after_steps(shared)).await? } else { shared.at_target.clone() };
     let listed = at_target.clone();
     let verify = move |shared: &Shared| {
-        let verified = verify::manifest(shared, &at_target, files.failed == 0 && stopped_by.is_none())?;
+        let verified = verify::manifest(shared, &at_target, !has_failures && stopped_by.is_none())?;
         shared.journal.retain_intents(&shared.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
-        Ok((report(shared, Some((verified.manifest, verified.listed_root)), changes, stopped_by)?, verified))
+        let account = account::begin(shared, &at_target, &verified.unsettled)?;
+        Ok((report(shared, Some((verified.manifest, verified.listed_root)), changes, stopped_by)?, verified, account))
     };
-    let (mut report, verified) = shared.blocking(verify).await?;
+    let (mut report, verified, account) = shared.blocking(verify).await?;
     report.restores = restores;
-    report.raw_keys.target = listed.count_raw()?;
     if job.keeps_locks && report.is_complete() {
         let began = Instant::now();
         report.changes.locked = Box::pin(locks::apply(shared)).await?;
         stopwatch.wrote_since(began);
         report.files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     }
+    // The account is finished only now, because a lock that cannot be set fails its object.
+    if stopped_by.is_none() {
+        report.changes.add_earlier_runs(earlier);
+    }
+    let at_target = listed.clone();
+    report = shared.blocking(move |shared| account::finish(shared, &at_target, account, report)).await?;
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
         Box::pin(check_kept(shared, Some(report.root), &mut report)).await?;
     }
     shared.meter.phase(Phase::Finishing);
     commit(shared, &report).await?;
+    shared.journal.forget_work(&job.id)?;
     let (manifests, is_complete) =
         (Manifests { root: report.root, listed: verified.listed_root }, report.is_complete());
     let keep = move |shared: &Shared| last_pass::keep(shared, &listed, manifests, &verified.unsettled, is_complete);
@@ -457,7 +491,7 @@ fn report(
         has_rewrites: manifest.is_some() && has_rewrites(shared, root),
         listed_root: manifest.map(|(_, listed)| listed),
         changes,
-        raw_keys: verbatim::count(&shared.listing, &shared.at_target)?,
+        account: None,
         traffic: None,
         times: None,
         restores: Restores::default(),

@@ -21,9 +21,9 @@ use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, PAGE, Rows, tag_in};
 
-const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
+pub(super) const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
 /// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
-const LOST_AND_FOUND: &str = "lost+found";
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
@@ -195,11 +195,11 @@ impl Planner<'_> {
         for skipped in shared.at_target.reported_as(FileReason::Unsupported, PAGE as u32)? {
             let row =
                 RelativePath::parse(&skipped.path).ok().map(|path| shared.listing.get(&path)).transpose()?.flatten();
-            if row.is_none()
-                && job.mode.is_in_place()
-                && !(job.is_volume && skipped.path == LOST_AND_FOUND)
-                && !verbatim::is_recorded(shared, &skipped.path)?
-            {
+            // The source may have such an entry too. It then stays left out, since nobody has compared the two.
+            let is_at_source = row.is_some() || shared.listing.reason_of(&skipped.path)?.is_some();
+            let is_volumes_own = job.is_volume && skipped.path == LOST_AND_FOUND;
+            let is_foreign = !(is_at_source || is_volumes_own || verbatim::is_recorded(shared, &skipped.path)?);
+            if is_foreign && job.mode.is_in_place() {
                 shared.listing.report(&ReportedFile::new(skipped.path, FileReason::Foreign, FOREIGN))?;
             }
         }

@@ -52,6 +52,7 @@ impl Recorder {
 /// recorders are dropped. `target` is `None` for a job that writes nothing.
 pub(super) fn recorder(
     job: String,
+    operation: String,
     journal: Journal,
     target: Option<Arc<dyn StorageBackend>>,
     flow: Arc<Flow>,
@@ -78,7 +79,8 @@ pub(super) fn recorder(
                 }
             }
             let (journal, job) = (journal.clone(), job.clone());
-            blocking(move || journal.record(&job, &done)).await?;
+            let operation = operation.clone();
+            blocking(move || journal.record_for(&job, &operation, &done)).await?;
             for waiting in waiting {
                 // The receiver is gone if its stream was aborted.
                 let _ = waiting.send(());
@@ -98,7 +100,7 @@ fn written_files(
     let (mut files, mut unfinished) = (Vec::new(), BTreeSet::new());
     for done in done {
         match done {
-            Done::File(file) => files.push(file.path.clone()),
+            Done::File(file) | Done::Handled(file, _) => files.push(file.path.clone()),
             Done::Part(part) if target.capabilities().is_local => drop(unfinished.insert(&part.path)),
             Done::Part(_) => {}
         }

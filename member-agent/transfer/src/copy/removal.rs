@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::transfer::Changes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::foreign_in_tables::REMOVED;
@@ -40,7 +41,10 @@ pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -
                 files.push(remove_one(shared, there, is_renamed))
             }
         }
+        let removed_before = shared.tally().removed;
         let mut gone: Vec<_> = stream::iter(files).buffer_unordered(shared.job.streams).try_collect().await?;
+        let work = Changes { removed: shared.tally().removed - removed_before, ..Changes::default() };
+        shared.journal.add_work(&shared.job.id, &shared.job.operation, &work)?;
         for there in directories {
             gone.push(remove_one(shared, there, false).await?);
         }

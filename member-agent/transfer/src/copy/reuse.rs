@@ -30,6 +30,7 @@ use std::sync::atomic::Ordering;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::transfer::Changes;
 use tokio::sync::OnceCell;
 
 use super::job::Mode;
@@ -127,6 +128,11 @@ fn optional(written: Result<Option<Written>, TransferError>) -> Result<Option<Wr
     }
 }
 
+/// The work on an entry that was found equal.
+fn compared() -> Changes {
+    Changes { compared: 1, ..Changes::default() }
+}
+
 impl Shared {
     pub(super) fn candidates(&self, row: &Listed) -> Result<Candidates, TransferError> {
         let recorded = |path: &RelativePath| self.journal.done_file(&self.job.id, path);
@@ -138,11 +144,6 @@ impl Shared {
             old_name: self.steps.old_name(&row.path)?.as_ref().map(recorded).transpose()?.flatten(),
             in_previous: self.in_previous(&row.path)?,
         })
-    }
-
-    pub(super) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
-        let Some(previous) = &self.previous else { return Ok(None) };
-        Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
     }
 
     /// A row's entry with the metadata that its listing lacks.
@@ -209,6 +210,7 @@ impl Shared {
             && let (Entry::File(file), Some(there)) = (done.entry.clone(), &candidates.there)
             && at_target.is_some()
             && file.digest == at_target
+            && !(self.job.rereads() && self.journal.loss(&self.job.id, &row.path)?.is_some())
         {
             return self.keep_file(row, &file, &there.tag).await;
         }
@@ -333,7 +335,10 @@ impl Shared {
         };
         if is_verified {
             self.meter.unchanged(file.size);
-            self.done(row, Entry::File(*file), written.tag).await?;
+            self.report_dropped(row, attributes).await?;
+            let work =
+                Changes { changed: equal.is_some().into(), renamed: equal.is_none().into(), ..Changes::default() };
+            self.done_by(work, row, Entry::File(*file), written.tag).await?;
             if equal.is_some() {
                 self.tally().changed += 1;
             } else {
@@ -369,7 +374,17 @@ impl Shared {
                 return Ok(true);
             }
         }
-        let differs = *attributes != Attributes::default() && self.target.attributes(&row.path).await? != *attributes;
+        // An object may have lost its last tag, so having no attributes is compared too. A file in a folder never has any,
+        // and its copy may have a type that was guessed from its name.
+        let is_object = self.job.mode != Mode::Check
+            && self.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
+        if *attributes == Attributes::default() && !is_object {
+            return Ok(false);
+        }
+        let differs = self.target.attributes(&row.path).await? != *attributes;
+        if !differs {
+            self.journal.forget_loss(&self.job.id, &row.path)?;
+        }
         // A marker has nothing but its attributes, so taking it over as it is would save nothing.
         if differs && candidates.intact().is_none() && raw_keys::marked_directory(&row.path).is_none() {
             let why = "an equal object was taken over with the content type, metadata and tags that it had";
@@ -388,7 +403,7 @@ impl Shared {
             },
         };
         self.meter.unchanged(file.size);
-        self.done(row, Entry::File(*file), tag).await?;
+        self.done_by(compared(), row, Entry::File(*file), tag).await?;
         self.tally().compared += 1;
         Ok(true)
     }
@@ -398,7 +413,7 @@ impl Shared {
             return Ok(false);
         }
         match self.target.stat(&row.path).await {
-            Ok(found) if found.entry == row.entry => self.done(row, found.entry, found.tag).await?,
+            Ok(found) if found.entry == row.entry => self.done_by(compared(), row, found.entry, found.tag).await?,
             Err(error) if error.is_transient() => return Err(error.into()),
             _ => return Ok(false),
         }
@@ -423,7 +438,10 @@ impl Shared {
             return Ok(false);
         }
         self.meter.unchanged(file.size);
-        self.done(row, Entry::File(*file), written.tag).await?;
+        if let Some(loss) = self.journal.loss(&previous.job, &row.path)? {
+            self.report(&row.path, FileReason::MetadataDropped, &loss)?;
+        }
+        self.done_by(Changes::default(), row, Entry::File(*file), written.tag).await?;
         self.tally().unchanged += 1;
         Ok(true)
     }

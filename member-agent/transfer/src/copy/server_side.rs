@@ -28,6 +28,7 @@ use std::sync::atomic::Ordering;
 
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::transfer::Changes;
 
 use super::reuse::Candidates;
 use super::shared::{FileError, Shared};
@@ -119,8 +120,9 @@ impl Shared {
         };
         self.meter.copied(file.size);
         self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
-        self.done(row, Entry::File(file), target_tag).await?;
         self.report_dropped(row, &source.attributes).await?;
+        let work = Changes { server_side: file.size, ..self.work_of_writing(row)? };
+        self.done_by(work, row, Entry::File(file), target_tag).await?;
         Ok(Some(self.count_copied(row, (&file, &tag), candidates)?))
     }
 

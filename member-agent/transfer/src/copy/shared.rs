@@ -29,7 +29,7 @@ use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
 use crate::flow::{End, Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::{Keeper, KeptVersion, Method};
-use crate::records::journal::{Done, DoneFile, Journal};
+use crate::records::journal::{Done, DoneFile, Journal, Outcome};
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{BlockStore, Location, TransferError};
@@ -154,7 +154,8 @@ impl Shared {
         let spool = Spool::open(&run.ctx.journal, &run.job.id, run.source_end() != End::Local);
         let Run { job, ctx, sources, target, buffered } = run;
         let synced = (!job.is_read_only()).then(|| target.clone());
-        let (recorder, record) = recorder(job.id.clone(), ctx.journal.clone(), synced, flow.clone());
+        let (recorder, record) =
+            recorder(job.id.clone(), job.operation.clone(), ctx.journal.clone(), synced, flow.clone());
         let shared = Self {
             steps: Steps::create(&listing_file(&ctx.journal, &job.id, "steps"))?,
             keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
@@ -311,13 +312,47 @@ impl Shared {
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
     }
 
-    /// Records that the target has `entry` for a row.
+    /// Records that `entry` was transferred to the target for a row. Report the attributes that it has lost first: only
+    /// then are they recorded with it, and outlast the pass.
     pub(super) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
-        let (path, source_tag) = (row.path.clone(), row.revision(self.detail(row)));
-        let done = Done::File(DoneFile { path, entry, source_tag, target_tag });
-        self.flow.time(Step::Record, self.recorder.record(done)).await?;
+        let work = self.work_of_writing(row)?;
+        self.done_by(work, row, entry, target_tag).await
+    }
+
+    /// The counts of a row that is written in full.
+    pub(super) fn work_of_writing(&self, row: &Listed) -> Result<Changes, TransferError> {
+        let replaces = self.at_target.get(&row.path)?.is_some_and(|there| !there.entry.is_directory())
+            || self.in_previous(&row.path)?.is_some();
+        let bytes = row.entry.totals().bytes;
+        Ok(Changes { added: u64::from(!replaces), changed: u64::from(replaces), bytes, ..Changes::default() })
+    }
+
+    /// Like [`Self::done`], for an entry that has got to the target by some other `work`.
+    pub(super) async fn done_by(
+        &self,
+        work: Changes,
+        row: &Listed,
+        entry: Entry,
+        target_tag: Tag,
+    ) -> Result<(), TransferError> {
+        let file = DoneFile { path: row.path.clone(), entry, source_tag: row.revision(self.detail(row)), target_tag };
+        self.flow.time(Step::Record, self.recorder.record(self.handled(file, work)?)).await?;
         self.meter.file_done();
         Ok(())
+    }
+
+    /// The record of a file, with the loss that the report has for it.
+    pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
+        let reported = self.listing.row_of(file.path.as_str())?;
+        let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
+        // What a folder's file loses is reported by every listing. What an object loses shows only when it is written.
+        let keeps_loss = work.compared > 0 && self.sources.iter().any(|mount| mount.backend.keeps_attributes());
+        Ok(Done::Handled(file, Box::new(Outcome { work, loss, keeps_loss })))
+    }
+
+    pub(super) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
+        let Some(previous) = &self.previous else { return Ok(None) };
+        Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
     }
 
     /// Saves a file for the kept versions that need it. Call this before the file is replaced, renamed or removed at

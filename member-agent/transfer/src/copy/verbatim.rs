@@ -16,7 +16,7 @@ use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::transfer::{Changes, MirrorRules};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::job::{Mode, RawKeyCounts};
+use super::job::Mode;
 use super::shared::{Run, Shared};
 use crate::TransferError;
 use crate::backend::objects::Objects;
@@ -24,7 +24,7 @@ use crate::backend::objects::raw::Support;
 use crate::backend::{Detail, Reader, raw_keys};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::MAX_CHANGES;
-use crate::records::listing::{Listed, Listing, raw};
+use crate::records::listing::{Listed, raw};
 
 const CONCURRENT_LOOKUPS: usize = 32;
 const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
@@ -44,10 +44,6 @@ pub(super) fn allow(Run { job, sources, target, .. }: &Run) {
 /// The target, if the pass copies raw keys.
 fn bucket(shared: &Shared) -> Option<&Objects> {
     Objects::behind(&*shared.target).filter(|bucket| bucket.has_raw_keys())
-}
-
-pub(super) fn count(source: &Listing, target: &Listing) -> Result<RawKeyCounts, TransferError> {
-    Ok(RawKeyCounts { source: source.count_raw()?, target: target.count_raw()? })
 }
 
 /// Prepares the listings and the journal for the plan.
@@ -188,15 +184,20 @@ pub(super) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferErr
     }
     let Some(directory) = raw_keys::marked_directory(&there.path) else { return Ok(false) };
     match listing.get(&directory)? {
-        // The marker stands for a directory that the source keeps in another way, such as a real directory.
-        Some(row) => Ok(row.entry.is_directory()
-            && (!row.tag.0.is_empty() || row.entry != Entry::DIRECTORY || !listing.has_children(&directory)?)),
+        Some(_) => stands_for_directory(shared, &there.path),
         // Somebody else's directory is reported as a whole.
         None => Ok(job.mode.rules().is_some_and(|rules| !rules.delete_foreign)
             && journal.done_file(&job.id, &directory)?.is_none()
             && journal.done_file(&job.id, &there.path)?.is_none()
             && !journal.has_intent(&job.id, &there.path)?),
     }
+}
+
+/// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real directory.
+pub(super) fn stands_for_directory(shared: &Shared, marker: &RelativePath) -> Result<bool, TransferError> {
+    let Some(directory) = raw_keys::marked_directory(marker) else { return Ok(false) };
+    let Some(row) = shared.listing.get(&directory)?.filter(|row| row.entry.is_directory()) else { return Ok(false) };
+    Ok(!row.tag.0.is_empty() || row.entry != Entry::DIRECTORY || !shared.listing.has_children(&directory)?)
 }
 
 /// The source's file that cannot be written while the target has this marker.

@@ -14,9 +14,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath, Totals};
-use fluvial_base::transfer::Payload;
+use fluvial_base::transfer::{Changes, Payload};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -48,25 +47,15 @@ const CONCURRENT_LOOKUPS: usize = 64;
 
 /// What this run has copied before its pass.
 pub(super) struct CopiedEarly {
-    files: u64,
-    bytes: u64,
-    server_side: u64,
-    /// The report of the files that lost some of their metadata.
-    pub(super) report: Listing,
+    pub(super) work: Changes,
 }
 
 impl CopiedEarly {
-    /// Counts the files as added in the report of the pass, which has found them unchanged.
+    /// Counts the bytes as this run's in the report of the pass, which has found their files unchanged.
     pub(super) fn add_to(&self, report: &mut CopyReport) {
-        let changes = &mut report.changes;
-        changes.added += self.files;
-        changes.bytes += self.bytes;
-        changes.server_side += self.server_side;
-        changes.unchanged = changes.unchanged.saturating_sub(self.files);
-        changes.previous_files = changes.previous_files.saturating_sub(self.files);
-        report.bytes_copied += self.bytes;
-        report.bytes_server_side += self.server_side;
-        report.bytes_reused = report.bytes_reused.saturating_sub(self.bytes);
+        report.bytes_copied += self.work.bytes;
+        report.bytes_server_side += self.work.server_side;
+        report.bytes_reused = report.bytes_reused.saturating_sub(self.work.bytes);
     }
 }
 
@@ -133,10 +122,11 @@ pub(super) async fn copy(
     shared.supervise(record, Box::pin(copied)).await.map_err(|error| archived::with_advice(&shared, error))?;
     drop(queue);
     Queue::remove(&file);
-    shared.listing.retain_reported(FileReason::MetadataDropped)?;
     let tally = *shared.tally();
     let server_side = shared.meter.server_side.load(Ordering::Relaxed);
-    Ok(Some(CopiedEarly { files: tally.added, bytes: tally.bytes, server_side, report: shared.listing.clone() }))
+    Ok(Some(CopiedEarly {
+        work: Changes { added: tally.added, bytes: tally.bytes, server_side, ..Changes::default() },
+    }))
 }
 
 async fn is_empty(target: &dyn StorageBackend) -> Result<bool, TransferError> {

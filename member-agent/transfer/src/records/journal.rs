@@ -3,9 +3,11 @@
 //! A row is written only after its data is durable at the target; target data without a row is compared or copied
 //! again. One file holds all of an agent's jobs. A mirror is one job that never ends: its rows say which files are Fluvial's.
 
+mod accounting;
 mod backup;
 mod claims;
 pub(crate) mod locations;
+mod outcomes;
 mod ownership;
 
 use std::collections::HashMap;
@@ -14,8 +16,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
+use fluvial_base::transfer::Changes;
 use rusqlite::{Connection, OptionalExtension, params};
 
+pub(crate) use self::outcomes::Outcome;
 use crate::TransferError;
 use crate::backend::Tag;
 use crate::records::checked_database::CheckedDatabase;
@@ -85,6 +89,8 @@ pub(crate) struct DonePart {
 #[derive(Debug)]
 pub(crate) enum Done {
     File(DoneFile),
+    /// A file that a pass has just written or compared.
+    Handled(DoneFile, Box<Outcome>),
     Part(DonePart),
 }
 
@@ -119,7 +125,7 @@ CREATE TABLE IF NOT EXISTS mirrors (
     CREATE TABLE IF NOT EXISTS series (name TEXT PRIMARY KEY, job TEXT NOT NULL, finished INTEGER NOT NULL) WITHOUT ROWID;";
 
 /// The tables with rows for single files.
-const FILE_TABLES: [&str; 5] = ["files", "uploads", "parts", "intents", "replaced"];
+const FILE_TABLES: [&str; 6] = ["files", "uploads", "parts", "intents", "replaced", "losses"];
 
 /// How long the rows of the last copy of a series are kept, at about 250 bytes per file. They expire because the agent
 /// is not told when a series has ended.
@@ -135,6 +141,7 @@ impl Journal {
         let open = || {
             let connection = CheckedDatabase::open(&file, Durability::Full)?;
             connection.execute_batch(SCHEMA)?;
+            connection.execute_batch(outcomes::SCHEMA)?;
             Ok(connection)
         };
         let connection = open().map_err(|source| TransferError::Journal {
@@ -223,6 +230,7 @@ impl Journal {
             for table in FILE_TABLES {
                 transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
             }
+            transaction.execute("DELETE FROM runs WHERE job = ?1", [job])?;
             if !keep_job {
                 transaction.execute("DELETE FROM mirrors WHERE job = ?1", [job])?;
                 transaction.execute("DELETE FROM jobs WHERE job = ?1", [job])?;
@@ -235,7 +243,7 @@ impl Journal {
     pub(crate) fn forget_written(&self, job: &str) -> Result<(), TransferError> {
         self.with("forget files", |connection| {
             let transaction = connection.transaction()?;
-            for table in ["files", "intents"] {
+            for table in ["files", "intents", "losses", "runs"] {
                 transaction.execute(&format!("DELETE FROM {table} WHERE job = ?1"), [job])?;
             }
             transaction.commit()
@@ -249,7 +257,8 @@ impl Journal {
         self.with("finish job", |connection| {
             let transaction = connection.transaction()?;
             let old = "FROM series WHERE (name = ?1 OR finished < unixepoch() - ?2) AND job <> ?3";
-            for sql in [format!("DELETE FROM files WHERE job IN (SELECT job {old})"), format!("DELETE {old}")] {
+            let rows_in = |table| format!("DELETE FROM {table} WHERE job IN (SELECT job {old})");
+            for sql in [rows_in("files"), rows_in("losses"), format!("DELETE {old}")] {
                 transaction.execute(&sql, params![series, SERIES_SECONDS, job])?;
             }
             transaction.execute("REPLACE INTO series VALUES (?1, ?2, unixepoch())", [series, job])?;
@@ -310,6 +319,11 @@ impl Journal {
 
     /// Records things that are durable at the target, in one commit.
     pub(crate) fn record(&self, job: &str, done: &[Done]) -> Result<(), TransferError> {
+        self.record_for(job, "", done)
+    }
+
+    /// Like [`Self::record`], and adds the work on the files to the unreported work of an operation.
+    pub(crate) fn record_for(&self, job: &str, operation: &str, done: &[Done]) -> Result<(), TransferError> {
         self.with("record progress", |connection| {
             let transaction = connection.transaction()?;
             // The tables whose rows a file's record replaces. Most copies of small files have no uploads, so empty
@@ -321,9 +335,14 @@ impl Journal {
                         .push(transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?);
                 }
             }
+            let mut work = Changes::default();
             for done in done {
+                if let Done::Handled(file, outcome) = done {
+                    outcomes::store_loss(&transaction, job, &file.path, outcome)?;
+                    work.add_work(&outcome.work);
+                }
                 match done {
-                    Done::File(file) => {
+                    Done::File(file) | Done::Handled(file, _) => {
                         let (kind, size, mtime, mode, target) = columns(&file.entry);
                         let digest = file.entry.digest().map(|digest| digest.as_bytes().to_vec());
                         let key = file.path.sort_key();
@@ -362,6 +381,7 @@ impl Journal {
                 }
             }
             drop(deletes);
+            outcomes::add_work(&transaction, job, operation, &work)?;
             transaction.commit()
         })
     }

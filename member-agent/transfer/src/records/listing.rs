@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use fluvial_base::file_report::ReportedFile;
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{
     BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Totals, TreeBuilder,
 };
@@ -635,9 +635,17 @@ fn put_row(connection: &Connection, Listed { path, entry, tag, mount }: &Listed)
     Ok(())
 }
 
+/// Replaces the row of a path. A file may lose several attributes, so such a row is added to the earlier one instead. It
+/// never hides that the file has failed or is left out.
 fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {
+    const ADD_LOSS: &str = "
+        INSERT INTO reported VALUES (?1, ?2, ?3)
+        ON CONFLICT DO UPDATE SET reason = ?2, message = iif(instr(message, ?3), message, ltrim(message || '; ', '; ') || ?3)
+        WHERE reason IN (?2, 'Compared', 'Changed')";
+    let is_loss = file.reason == FileReason::MetadataDropped;
+    let sql = if is_loss { ADD_LOSS } else { "REPLACE INTO reported VALUES (?1, ?2, ?3)" };
     let values = [&file.path, &format!("{:?}", file.reason), &file.message];
-    connection.prepare_cached("REPLACE INTO reported VALUES (?1, ?2, ?3)")?.execute(values).map(drop)
+    connection.prepare_cached(sql)?.execute(values).map(drop)
 }
 
 pub(crate) const FILE: i64 = 0;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fluvial_base::manifest::{Digest, Entry, File};
+use fluvial_base::transfer::Changes;
 
 use crate::TransferError;
 use crate::backend::Attributes;
@@ -15,7 +16,7 @@ use crate::backend::local::on_one_thread;
 use crate::copy::job::Mode;
 use crate::copy::shared::Shared;
 use crate::flow::{Load, Slot, Step};
-use crate::records::journal::{Done, DoneFile};
+use crate::records::journal::DoneFile;
 use crate::records::listing::Listed;
 
 /// The largest file in a batch. No part size is smaller, so such a file always has one part.
@@ -104,7 +105,12 @@ async fn copy_file(shared: &Shared, row: &Listed, slot: &Slot) -> Result<Option<
 async fn record(shared: &Shared, copied: Vec<DoneFile>) -> Result<(), TransferError> {
     let (files, bytes) = (copied.len() as u64, copied.iter().map(|done| done.entry.totals().bytes).sum::<u64>());
     let _held = shared.buffered.hold();
-    shared.flow.time(Step::Record, shared.recorder.record_all(copied.into_iter().map(Done::File).collect())).await?;
+    let as_added = |file: DoneFile| {
+        let work = Changes { added: 1, bytes: file.entry.totals().bytes, ..Changes::default() };
+        shared.handled(file, work)
+    };
+    let records = copied.into_iter().map(as_added).collect::<Result<_, _>>()?;
+    shared.flow.time(Step::Record, shared.recorder.record_all(records)).await?;
     shared.meter.files_copied(files, bytes);
     let mut tally = shared.tally();
     tally.added += files;

@@ -28,10 +28,11 @@ const MAX_ROWS: i64 = 32_768;
 const MAX_BYTES: usize = 256 << 20;
 
 /// The tables that have one row for a path, with their columns after the job.
-const BY_PATH: [(&str, &str); 3] = [
+const BY_PATH: [(&str, &str); 4] = [
     ("files", "key path kind size mtime mode target digest source_tag target_tag"),
     ("intents", "key"),
     ("replaced", "key path"),
+    ("losses", "key path message"),
 ];
 /// The tables of unfinished uploads, which are small and must agree with each other.
 const OF_UPLOADS: [(&str, &str); 2] =

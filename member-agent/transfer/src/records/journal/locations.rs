@@ -41,6 +41,8 @@ impl Journal {
             let transaction = connection.transaction()?;
             transaction.execute(files, params![from, to, is_same_source])?;
             transaction.execute("REPLACE INTO intents SELECT ?2, key FROM intents WHERE job = ?1", [from, to])?;
+            let losses = "REPLACE INTO losses SELECT ?2, key, path, message FROM losses WHERE job = ?1";
+            transaction.execute(losses, [from, to])?;
             transaction.commit()
         })
     }

@@ -82,11 +82,6 @@ impl Listing {
         })
     }
 
-    /// The number of raw keys. [`Listing::sums`] counts them as files.
-    pub(crate) fn count_raw(&self) -> Result<u64, TransferError> {
-        self.count_raw_in("entries", "")
-    }
-
     /// The number of the rows in one of this file's tables whose paths are raw and have this ending.
     pub(crate) fn count_raw_in(&self, table: &str, ending: &str) -> Result<u64, TransferError> {
         let sql = format!("SELECT COUNT(*) FROM {table} WHERE {WITHIN} AND path GLOB '*' || ?3");

@@ -6,7 +6,7 @@ use fluvial_base::manifest::RelativePath;
 use rusqlite::types::Type;
 use rusqlite::{OptionalExtension as _, Row};
 
-use super::{Listing, built, put_reported};
+use super::{Listing, PAGE, built, put_reported};
 use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
@@ -35,6 +35,12 @@ impl Listing {
         self.with("write report", |connection| connection.prepare_cached(sql)?.execute([path.as_str()]).map(drop))
     }
 
+    /// Takes the rows with this reason out of the report.
+    pub(crate) fn clear_reported(&self, reason: FileReason) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE reason = ?1";
+        self.with("write report", |connection| connection.execute(sql, [format!("{reason:?}")]).map(drop))
+    }
+
     /// Keeps only the rows of the report that have this reason.
     pub(crate) fn retain_reported(&self, reason: FileReason) -> Result<(), TransferError> {
         let sql = "DELETE FROM reported WHERE reason <> ?1";
@@ -46,10 +52,38 @@ impl Listing {
     /// # Errors
     /// When the file cannot be read.
     pub fn reported(&self, path: &RelativePath) -> Result<Option<FileReason>, TransferError> {
+        self.reason_of(path.as_str())
+    }
+
+    /// [`Self::reported`] for a name that need not be a valid path.
+    pub(crate) fn reason_of(&self, name: &str) -> Result<Option<FileReason>, TransferError> {
+        Ok(self.row_of(name)?.map(|file| file.reason))
+    }
+
+    /// The row of the report with this name.
+    pub(crate) fn row_of(&self, name: &str) -> Result<Option<ReportedFile>, TransferError> {
         self.with("read report", |connection| {
             let mut statement = connection.prepare_cached("SELECT * FROM reported WHERE path = ?1")?;
-            Ok(statement.query_row([path.as_str()], reported_file).optional()?.map(|file| file.reason))
+            statement.query_row([name], reported_file).optional()
         })
+    }
+
+    /// Calls `each` with every row of the report. The listing is not locked during the calls.
+    pub(crate) fn for_each_reported(
+        &self,
+        mut each: impl FnMut(ReportedFile) -> Result<(), TransferError>,
+    ) -> Result<(), TransferError> {
+        let sql = "SELECT * FROM reported WHERE path >= ?1 ORDER BY path LIMIT ?2";
+        let mut first = String::new();
+        loop {
+            let mut page: Vec<_> = self.with("read report", |connection| {
+                connection.prepare_cached(sql)?.query_map((&first, PAGE as i64 + 1), reported_file)?.collect()
+            })?;
+            let next = if page.len() > PAGE { page.pop() } else { None };
+            page.into_iter().try_for_each(&mut each)?;
+            let Some(next) = next else { return Ok(()) };
+            first = next.path;
+        }
     }
 
     /// The first `limit` rows with this reason.

@@ -22,15 +22,24 @@ impl Scope {
         let Some((one, other)) = source.changed(MAX_CHANGES)?.zip(target.changed(MAX_CHANGES)?) else {
             return Ok(Self::All);
         };
+        Ok(Self::with_parents(one.into_iter().chain(other)))
+    }
+
+    /// These paths, or all if there are more than a scope can hold.
+    pub(crate) fn around(paths: &[RelativePath]) -> Self {
+        if paths.len() > MAX_CHANGES { Self::All } else { Self::with_parents(paths.iter().cloned()) }
+    }
+
+    fn with_parents(given: impl Iterator<Item = RelativePath>) -> Self {
         let mut paths = BTreeSet::new();
-        for path in one.into_iter().chain(other) {
+        for path in given {
             for path in std::iter::successors(Some(path), RelativePath::parent) {
                 if path.is_root() || !paths.insert(path) {
                     break;
                 }
             }
         }
-        Ok(Self::Only(paths.into_iter().collect()))
+        Self::Only(paths.into_iter().collect())
     }
 
     pub(crate) fn rows<'a>(&'a self, listing: &'a Listing) -> Rows<'a> {

@@ -1,0 +1,53 @@
+//! Reads and clears the [`outcomes`] that the account of a copy needs from earlier runs and passes.
+
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::transfer::Changes;
+use rusqlite::{OptionalExtension as _, params};
+
+use super::{Journal, outcomes};
+use crate::TransferError;
+use crate::records::listing::{PAGE, path_at};
+
+impl Journal {
+    /// The attributes that the copy of a file lacks.
+    pub(crate) fn loss(&self, job: &str, path: &RelativePath) -> Result<Option<String>, TransferError> {
+        let sql = "SELECT message FROM losses WHERE job = ?1 AND key = ?2";
+        self.with("read lost attributes", |connection| {
+            connection.prepare_cached(sql)?.query_row(params![job, path.sort_key()], |row| row.get(0)).optional()
+        })
+    }
+
+    /// A page of the files after `after` whose copies lack attributes, each with its message.
+    pub(crate) fn losses(
+        &self,
+        job: &str,
+        after: Option<&RelativePath>,
+    ) -> Result<Vec<(RelativePath, String)>, TransferError> {
+        let sql = "SELECT path, message FROM losses WHERE job = ?1 AND key > ?2 ORDER BY key LIMIT ?3";
+        let key = after.map(RelativePath::sort_key).unwrap_or_default();
+        self.with("read lost attributes", |connection| {
+            let mut statement = connection.prepare_cached(sql)?;
+            statement.query_map(params![job, key, PAGE as i64], |row| Ok((path_at(row, 0)?, row.get(1)?)))?.collect()
+        })
+    }
+
+    /// Records that the copy of a file was found to have all its attributes.
+    pub(crate) fn forget_loss(&self, job: &str, path: &RelativePath) -> Result<(), TransferError> {
+        self.with("forget lost attributes", |connection| outcomes::forget_loss(connection, job, path))
+    }
+
+    /// The work of an operation's runs that were interrupted before they could report it.
+    pub(crate) fn unreported_work(&self, job: &str, operation: &str) -> Result<Changes, TransferError> {
+        self.with("read progress", |connection| outcomes::work(connection, job, operation))
+    }
+
+    /// Adds work that leaves no record of a file, such as removals.
+    pub(crate) fn add_work(&self, job: &str, operation: &str, work: &Changes) -> Result<(), TransferError> {
+        self.with("record progress", |connection| outcomes::add_work(connection, job, operation, work))
+    }
+
+    /// Forgets the work that a pass has reported.
+    pub(crate) fn forget_work(&self, job: &str) -> Result<(), TransferError> {
+        self.with("finish pass", |connection| connection.execute("DELETE FROM runs WHERE job = ?1", [job]).map(drop))
+    }
+}

@@ -1,0 +1,219 @@
+//! The account of a pass: every entry at either end is in one class, and losses outlast passes.
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use fluvial_base::account::Account;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::source_filter::SourceFilter;
+use fluvial_base::transfer::{Changes, MirrorRules};
+use fluvial_transfer::backend::Attributes;
+use fluvial_transfer::copy::Mode;
+use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
+use nix::sys::stat::Mode as FileMode;
+
+use crate::contract::{file, path};
+use crate::mirrors::rows;
+use crate::support::proxy::{Act, Proxy};
+use crate::support::*;
+
+fn account(report: &CopyReport) -> Account {
+    let account = report.account.unwrap();
+    assert!(account.adds_up(), "{account:?}");
+    account
+}
+
+fn tagged(tags: &[(&str, &str)]) -> Attributes {
+    let tags = tags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    Attributes { tags, ..Attributes::default() }
+}
+
+async fn put(location: &Location, name: &str, attributes: &Attributes) {
+    location.open_in_place().unwrap().put(&path(name), &file(1), attributes, "1".into()).await.unwrap();
+}
+
+/// A way to MinIO that refuses to write tags for as long as the flag is set.
+fn without_tags(minio: &Minio) -> (Proxy, Arc<AtomicBool>) {
+    let refuses = Arc::new(AtomicBool::new(true));
+    let is_refusing = refuses.clone();
+    let proxy = Proxy::start(minio.port, move |asked| {
+        let writes_tags = asked.method == "PUT" && (asked.has("x-amz-tagging") || asked.target.contains("tagging"));
+        if writes_tags && is_refusing.load(Ordering::SeqCst) {
+            Act::Reply(403, "<Error><Code>AccessDenied</Code></Error>".to_owned())
+        } else {
+            Act::Pass
+        }
+    });
+    (proxy, refuses)
+}
+
+// Promise: accounts/classes
+// Promise: accounts/listed
+#[tokio::test(flavor = "multi_thread")]
+async fn every_entry_at_either_end_is_in_one_class_and_every_difference_has_a_row() {
+    // With many files, later passes look only at the paths that have changed.
+    for others in [0, 1100] {
+        let bench = Bench::new();
+        let source = bench.path("source");
+        let target = bench.path("target");
+        for name in ["same", "edited", "gone/a", "gone/b", "later.log"] {
+            write(&source, name, name.as_bytes(), 0o644, 1);
+        }
+        (0..others).for_each(|number| write(&source, &format!("many/{number}"), b"", 0o644, 1));
+        let first = copy(mirror(&local(&source), &local(&target), None), bench.context()).await.unwrap();
+        let all = 5 + others;
+        assert_eq!(account(&first), Account { source: all, target: all, copied: all, ..Account::default() });
+        assert_eq!(account(&first).qualify("equal"), "equal");
+
+        write(&source, "edited", b"other contents", 0o644, 2);
+        write(&source, "blocked", b"the target has a directory here", 0o644, 1);
+        fs::remove_dir_all(source.join("gone")).unwrap();
+        for name in ["theirs/1", "theirs/2", "gone/theirs", "blocked/theirs"] {
+            write(&target, name, b"theirs", 0o644, 1);
+        }
+        fs::create_dir(target.join("empty")).unwrap();
+        for pipe in [source.join("pipe"), source.join("both"), target.join("both"), target.join("their-pipe")] {
+            nix::unistd::mkfifo(&pipe, FileMode::S_IRWXU).unwrap();
+        }
+        let filter = SourceFilter { exclude: vec!["*.log".into()], ..SourceFilter::default() };
+        let mut filtered = local(&source);
+        filtered.selection.filter = filter.clone();
+        filtered.options.insert("skip_unsupported".into(), "true".into());
+        let pass = |last: &CopyReport| CopyJob {
+            mode: Mode::Mirror {
+                previous: Some(last.root),
+                rules: MirrorRules { no_delete: true, ..Default::default() },
+            },
+            filters: vec![(RelativePath::root(), filter.clone())],
+            ..mirror(&filtered, &local(&target), None)
+        };
+        let second = copy(pass(&first), bench.context()).await.unwrap();
+        let third = copy(pass(&second), bench.context()).await.unwrap();
+
+        for (report, copied) in [(second, 1), (third, 0)] {
+            let expected = Account {
+                source: 5 + others,
+                target: 11 + others,
+                equal: 2 + others - copied,
+                copied,
+                left_out: 2,
+                failed: 1,
+                excluded: 1,
+                foreign: 5,
+                retained: 2,
+                outdated: 1,
+                extra_directories: 1,
+                ..Account::default()
+            };
+            assert_eq!(account(&report), expected);
+            let named = [
+                "Refused blocked",
+                "Unsupported both",
+                "Foreign empty",
+                "Retained gone",
+                "Foreign gone/theirs",
+                "Excluded later.log",
+                "Unsupported pipe",
+                "Foreign their-pipe",
+                "Foreign theirs",
+            ];
+            assert_eq!(rows(&bench, &report), named);
+        }
+    }
+}
+
+// Promise: accounts/lost-attributes
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_is_reported_by_every_pass_until_its_object_is_mended_or_gone() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let source = minio.location("source");
+    for name in ["kept", "removed", "untagged"] {
+        put(&source, name, &tagged(&[("retain", "7y")])).await;
+    }
+    put(&source, "plain", &Attributes::default()).await;
+    let (proxy, refuses) = without_tags(&minio);
+    let target = minio.location_at(proxy.port, "copy");
+    let first = copy(mirror(&source, &target, None), bench.context()).await.unwrap();
+    let idle = copy(mirror(&source, &target, Some(&first)), bench.context()).await.unwrap();
+    let plan = copy(CopyJob { dry_run: true, ..mirror(&source, &target, Some(&idle)) }, bench.context()).await.unwrap();
+    for report in [&first, &idle, &plan] {
+        assert_eq!(
+            rows(&bench, report),
+            ["MetadataDropped kept", "MetadataDropped removed", "MetadataDropped untagged"]
+        );
+    }
+    assert_eq!(account(&idle).qualify("equal"), "equal, except for 3 without some of their metadata");
+
+    source.open_in_place().unwrap().remove(&path("removed")).await.unwrap();
+    minio.put("source/untagged", b"written again").await;
+    let next = copy(mirror(&source, &target, Some(&idle)), bench.context()).await.unwrap();
+    assert_eq!(rows(&bench, &next), ["MetadataDropped kept"]);
+
+    let reread = |last| CopyJob { verify: Verify::ReadBack, ..mirror(&source, &target, Some(last)) };
+    let still_refused = copy(reread(&next), bench.context()).await.unwrap();
+    assert_eq!(rows(&bench, &still_refused), ["MetadataDropped kept"]);
+    refuses.store(false, Ordering::SeqCst);
+    let mended = copy(reread(&still_refused), bench.context()).await.unwrap();
+    assert_eq!(account(&mended).qualify("equal"), "equal");
+    assert_eq!(target.open().unwrap().attributes(&path("kept")).await.unwrap(), tagged(&[("retain", "7y")]));
+}
+
+// Promise: accounts/interrupted
+// Promise: accounts/lost-attributes
+#[tokio::test(flavor = "multi_thread")]
+async fn the_result_of_an_interrupted_pass_includes_the_work_and_the_losses_of_all_its_runs() {
+    const FILES: u64 = 40;
+    let minio = Minio::start();
+    let source = minio.location("source");
+    for number in 0..FILES {
+        put(&source, &format!("record-{number:02}"), &tagged(&[("retain", "7y")])).await;
+    }
+    let (refusing, _) = without_tags(&minio);
+    for copies_while_listing in [false, true] {
+        let bench = Bench::new();
+        let context = bench.context();
+        let cancel = context.cancel.clone();
+        let reads = AtomicUsize::new(0);
+        let pausing = Proxy::start(minio.port, move |asked| {
+            if asked.is_download() && reads.fetch_add(1, Ordering::SeqCst) == 20 {
+                cancel.cancel();
+            }
+            Act::Pass
+        });
+        let target = minio.location_at(refusing.port, &format!("copy-{copies_while_listing}"));
+        let job = CopyJob {
+            operation: "move".into(),
+            copies_while_listing,
+            streams: 1,
+            ..mirror(&minio.location_at(pausing.port, "source"), &target, None)
+        };
+        copy(job.clone(), context).await.unwrap_err();
+        let report = copy(job.clone(), bench.context()).await.unwrap();
+        assert!((1..FILES).contains(&report.bytes_copied), "the first run has copied some files: {report:?}");
+        assert_eq!(report.changes, Changes { added: FILES, bytes: FILES, ..Changes::default() });
+        let expected =
+            Account { source: FILES, target: FILES, copied: FILES, lost_attributes: FILES, ..Account::default() };
+        assert_eq!(account(&report), expected);
+
+        let mode = Mode::Mirror { previous: Some(report.root), rules: MirrorRules::default() };
+        let next = copy(CopyJob { mode, ..job }, bench.context()).await.unwrap();
+        assert_eq!(account(&next), Account { equal: FILES, copied: 0, ..expected });
+    }
+}
+
+// Promise: sync/read-source
+#[tokio::test(flavor = "multi_thread")]
+async fn reading_the_source_finds_that_an_object_has_lost_its_only_tag() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let source = minio.location("source");
+    let target = minio.location("copy");
+    put(&source, "record", &tagged(&[("expire", "true")])).await;
+    let first = copy(mirror(&source, &target, None), bench.context()).await.unwrap();
+    put(&source, "record", &Attributes::default()).await;
+    let job = CopyJob { rereads_source: true, ..mirror(&source, &target, Some(&first)) };
+    assert_eq!(copy(job, bench.context()).await.unwrap().changes.changed, 1);
+    assert_eq!(target.open().unwrap().attributes(&path("record")).await.unwrap(), Attributes::default());
+}
