@@ -254,7 +254,12 @@ fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mou
     assert!(api.read("/metrics").unwrap().contains(r#"fluvial_sync_lag_seconds{storage="one"}"#));
 
     fs::write(mirror.join("their [notes]*"), "theirs").unwrap();
-    run(api, "cutover d --to one", 0, "source and copy are equal (11 files");
+    run(
+        api,
+        "cutover d --to one",
+        0,
+        "are equal, except for 1 kept at the target that this sync did not write (11 files",
+    );
     api.complete("follower");
     let retired = up.folder().join("retired");
     fs::rename(&source, &retired).unwrap();

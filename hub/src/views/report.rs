@@ -34,7 +34,8 @@ pub(super) async fn of_operation<O: Operation>(
 pub(super) async fn of_migration(State(state): State<ViewsState>, name: Name) -> Result<Response, ApiError> {
     let status = read::<DataMigrate>(&state, name).await?.status.unwrap_or_default();
     let checked = status.copies.into_iter().map(|copy| (Some(copy.uri), copy.report));
-    respond(&state, checked.chain([(None, status.operation.report)]).collect(), status.excluded).await
+    let of_pass = [(None, status.operation.report), (None, status.source_report.map(|report| *report))];
+    respond(&state, checked.chain(of_pass).collect(), status.excluded).await
 }
 
 /// The path at which `PATH/report` serves a report that no stored object names, until its blocks are collected. The
@@ -94,6 +95,12 @@ fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Op
     Some(row)
 }
 
+/// Whether a row belongs to a summary. A dataset shares the blocks of a pass's report, but only the rows about its sources.
+fn is_counted(summary: &Summary, row: &Map<String, Value>) -> bool {
+    let reason = row.get("reason").and_then(Value::as_str).unwrap_or_default();
+    summary.reasons.is_empty() || summary.reasons.contains_key(reason)
+}
+
 /// Streams the reports as one JSON object per line. A row from the check of a copy has the copy's URI in `copy`. If a
 /// report cannot be read to its end, the last line is `{"error": …}`.
 async fn respond(
@@ -107,12 +114,14 @@ async fn respond(
             return;
         }
         for (copy, summary) in reports {
-            let Some(root) = summary.and_then(|summary| summary.rows_root.parse().ok()) else { continue };
+            let Some(summary) = summary else { continue };
+            let Ok(root) = summary.rows_root.parse() else { continue };
             for row in file_report::read(root, &get) {
                 let row = row.map_err(|error| error.to_string());
                 let is_open = match row
                     .and_then(|row| serde_json::from_str::<Map<_, _>>(&row).map_err(|error| error.to_string()))
                 {
+                    Ok(row) if !is_counted(&summary, &row) => continue,
                     Ok(row) => {
                         let Some(mut row) = after_cutover(row, excluded.as_deref()) else { continue };
                         row.extend(copy.as_ref().map(|uri| ("copy".to_owned(), json!(uri))));

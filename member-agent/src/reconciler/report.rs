@@ -232,6 +232,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
         kept: false,
         result: Some(Box::new(PassResult {
             changes: copied.changes,
+            account: copied.account,
             traffic: copied.traffic.clone(),
             files: copied.files.clone(),
             stopped_by: copied.stopped_by,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::account::Account;
 use fluvial_base::file_report::Summary;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -120,7 +121,7 @@ pub struct ListPage {
     pub skipped: Summary,
 }
 
-/// Whether a target has the files of a source. It has them all if `report.failed` is 0.
+/// Whether a target has the files of a source. It has them all if `report.failed` and `report.leftOut` are 0.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Comparison {
@@ -129,4 +130,11 @@ pub struct Comparison {
     pub report: Summary,
     /// A path at which `PATH/report` lists the reported files, if there are any.
     pub report_path: Option<String>,
+}
+
+impl Comparison {
+    #[must_use]
+    pub fn account(&self) -> Account {
+        Account::of_report(self.equal, &self.report)
+    }
 }

@@ -21,6 +21,7 @@ use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 
+mod accounts;
 mod buckets;
 mod cheapest;
 mod check;

@@ -9,6 +9,7 @@ use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};
 
+use crate::account::Account;
 use crate::archive::{BucketSettings, Restores};
 use crate::endpoint::Endpoint;
 use crate::engines::{self, EngineReport};
@@ -282,6 +283,9 @@ pub struct MigrateReport {
 #[serde(default)]
 pub struct PassResult {
     pub changes: Changes,
+    /// Set by a pass that has copied. Read it with [`Self::account`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
     /// For an estimate: what the pass would move. Older agents leave it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traffic: Option<Traffic>,
@@ -331,6 +335,19 @@ pub struct PassResult {
     /// Like [`ScanReport::folders`], if the pass has listed the folders itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<SourceFolder>,
+}
+
+impl PassResult {
+    /// The account of the pass. Older agents send none, so theirs is made from their counts and their report.
+    #[must_use]
+    pub fn account(&self) -> Account {
+        self.account.unwrap_or_else(|| {
+            let Changes { added, changed, renamed, compared, unchanged, .. } = self.changes;
+            let mut account = Account::of_report(added + changed + renamed + compared + unchanged, &self.files);
+            account.record(&self.changes);
+            account
+        })
+    }
 }
 
 /// The result of checking or writing a claim. A refusal is a problem with the reason `Overlap` or `NotOwner`.

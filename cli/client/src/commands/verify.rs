@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::builder::Resettable;
 use clap::{Args, Id};
+use fluvial_base::account::Account;
 use fluvial_base::file_report::FileReason;
 use fluvial_kinds::kinds::{DataMigrateSpec, Dataset, MigrateMode};
 use fluvial_kinds::locations::Comparison;
@@ -48,6 +49,9 @@ pub struct Verify {
     /// Read every file of the old source, even if its size, time and ETag are unchanged.
     #[arg(long, requires = "old_source")]
     read_source: bool,
+    /// With two locations or --old-source: succeed despite entries that cannot be compared, such as special files.
+    #[arg(long)]
+    allow_left_out: bool,
     /// Return at once. By default it waits, and exits with 1 if a copy or a cache differs.
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
@@ -71,8 +75,16 @@ impl Verify {
     }
 
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
-        let Self { repair, take_over, old_source, read_source, .. } = *self;
-        DataMigrateSpec { mode: MigrateMode::Verify, repair, take_over, old_source, read_source, ..spec }
+        let Self { repair, take_over, old_source, read_source, allow_left_out, .. } = *self;
+        DataMigrateSpec {
+            mode: MigrateMode::Verify,
+            repair,
+            take_over,
+            old_source,
+            read_source,
+            allow_left_out,
+            ..spec
+        }
     }
 }
 
@@ -85,6 +97,7 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
         );
         return Box::pin(compare(&client::connect(kubeconfig).await?, &arguments, target)).await;
     }
+    ensure!(arguments.old_source || !arguments.allow_left_out, "--allow-left-out needs two locations, or --old-source");
     ensure!(filter.is_empty(), "filters are for comparing two locations: a copy is verified as it was recorded");
     let start = &StartArgs { wait: !no_wait && !schedule.is_set(), ..start.clone() };
     if !arguments.has_locations() {
@@ -148,10 +161,18 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
         }
         output::print(&counts(&found))?;
     } else {
-        output::value(&json!({ "equal": found.equal, "report": found.report }), start.output)?;
+        output::value(
+            &json!({ "equal": found.equal, "account": found.account(), "report": found.report }),
+            start.output,
+        )?;
     }
-    let failed = found.report.failed;
+    let Account { failed, left_out, .. } = found.account();
     ensure!(failed == 0, "{failed} of the source's files are missing at the target, differ or could not be compared");
+    ensure!(
+        left_out == 0 || arguments.allow_left_out,
+        "{left_out} of the source's entries could not be compared, so the target may lack them; exclude them, or accept that \
+         with --allow-left-out"
+    );
     if found.equal == 0 {
         eprintln!("warning: no file was compared: the source has no files, or the filter selects none");
     }

@@ -317,6 +317,7 @@ mod tests {
             keeping: Default::default(),
             server: String::new(),
             claim: Default::default(),
+            account: None,
         };
         let homes = homes.iter().map(home).collect();
         dataset.status = Some(DatasetStatus { root: Some("r".into()), homes, ..DatasetStatus::default() });

@@ -174,6 +174,7 @@ async fn dataset_with_homes_survives_deregistration() {
         kept_bytes: 0,
         keeping: Default::default(),
         claim: Default::default(),
+        account: None,
         server: String::new(),
     };
     migrated.status = Some(DatasetStatus { homes: vec![home], ..DatasetStatus::default() });

@@ -85,6 +85,7 @@ impl CopyTasks {
                 return Ok(report);
             }
             result.changes = earlier.map_or(result.changes, |earlier| combined(earlier, result.changes));
+            result.account.iter_mut().for_each(|account| account.record(&result.changes));
             if restores.pending + restores.readable == 0 || futile >= MAX_FUTILE_ROUNDS {
                 return Ok(report);
             }

@@ -195,6 +195,7 @@ impl CopyTasks {
         job.is_volume = work.target.uri.is_claim();
         let to = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
         job.shares_target = work.shares_target;
+        job.operation.clone_from(&work.operation);
         job.verify = match work.verify {
             MigrateVerify::Checksum => Verify::Checksum,
             MigrateVerify::ReadBack => Verify::ReadBack,

@@ -10,7 +10,9 @@ mod validation;
 
 use std::collections::BTreeMap;
 
+use fluvial_base::account::Account;
 use fluvial_base::archive::RestoreTier;
+use fluvial_base::file_report::Summary;
 use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -181,7 +183,8 @@ pub struct DataMigrateSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_seconds: Option<u32>,
     /// With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot
-    /// be relocated. With `sourceLost`: switch without the files that are lost in the copy.
+    /// be relocated. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
+    /// although the old source has entries that were not copied and that the cutover did not allow.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_left_out: bool,
     /// With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.
@@ -303,6 +306,12 @@ pub struct DataMigrateStatus {
     /// The changes that the last pass made, or that a dry run would make.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
+    /// The entries at both ends after the last pass, by class. `report` lists those that differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
+    /// If the last pass read a copy and has a report of its own: what the source has and that copy lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_report: Option<Box<Summary>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follow: Option<FollowStatus>,
     /// With `to.storages`: the status of each target.

@@ -22,12 +22,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
-pub use self::cutover::{Cutover, OldSources, Patterns};
+pub use self::cutover::{Cutover, LeftOutEntries, OldSources, Patterns};
 pub use self::description::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
 use self::history::{Rollback, Version, VersionId};
 pub use self::home::{
-    ClaimStatus, ClaimWrite, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal, SOURCE_IS_MIRROR,
-    WriteHold,
+    ClaimStatus, ClaimWrite, CopyAccount, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal,
+    SOURCE_IS_MIRROR, WriteHold,
 };
 pub use self::outside::OutsidePlace;
 pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};

@@ -524,6 +524,7 @@ fn a_retired_home_is_forgotten_only_after_it_was_removed() {
         kept_bytes: 0,
         keeping: Default::default(),
         claim: Default::default(),
+        account: None,
         server: String::new(),
     };
     world.dataset.status.as_mut().unwrap().homes.push(home);

@@ -4,6 +4,7 @@ use super::context::{Inputs, Next, State, failure};
 use super::outage::name;
 use super::start::{self, Request};
 use super::{cheapest, preconditions, private_stores};
+use crate::account::Account;
 use crate::copies::claims::{self, Hold};
 use crate::copies::{home_state, kept};
 use crate::file_report::FileReason;
@@ -60,6 +61,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     let mut message = faults_first.into_iter().map(describe).collect::<Vec<_>>().join("; ");
     let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
+    message.extend(homes.iter().filter_map(describe_lack).map(|lack| format!("; {lack}")));
     let has = |result| copies.iter().any(|copy| copy.result == result);
     if has(CheckResult::Damaged) {
         message += &format!("; see `fluvial op report {}`", operation.metadata.name);
@@ -74,6 +76,23 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     } else {
         state.finish(OperationPhase::Complete, Reason::Verified, &message)
     }
+}
+
+/// What the last pass could not put into a copy. A check compares the copy only with what that pass has recorded.
+fn describe_lack(home: &Home) -> Option<String> {
+    let counts = home.account.as_ref()?.counts;
+    let lacks = Account {
+        left_out: counts.left_out,
+        source: counts.left_out,
+        lost_attributes: counts.lost_attributes,
+        ..Account::default()
+    };
+    let lacks = Some(lacks.reservations()).filter(|lacks| !lacks.is_empty())?;
+    Some(format!(
+        "the last pass to {} ended with {}, which the table copy_entries lists",
+        home.storage,
+        lacks.join(" and ")
+    ))
 }
 
 /// A message that names the kept versions of a copy that have lost files. `None` if there are none.

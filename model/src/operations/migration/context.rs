@@ -9,7 +9,7 @@ use crate::copies::overlaps::Registry;
 use crate::copies::versions::{self, Found, shared_root};
 use crate::copies::{home_state, homes, kept};
 use crate::datasets::dataset_controller::{derive_size_texts, first_sync, hold};
-use crate::file_report::FileReason;
+use crate::file_report::Summary;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::DryRunRefusal;
 use crate::kinds::dataset::history::Cause;
@@ -310,32 +310,25 @@ impl<'a> State<'a> {
                 if is_partial { self.known.scan.full_scan_time.or(self.known.scanned_time) } else { None };
             self.known.scanned_root.clone_from(&result.listed_as);
             self.known.scanned_time = self.known.scanned_time.max(Some(pass.assigned));
-            // The pass's report replaces the scan's report only if it names nothing but left-out files. Other rows may
-            // be about the target.
-            let left_out = result.files.count(FileReason::Unsupported);
-            if left_out == 0 {
-                self.known.report = None;
-            } else if result.files.reasons.len() == 1 {
-                self.known.report = Some(result.files.clone());
-            }
+            self.known.report = result.files.unsupported();
             if is_first && let Some(dataset) = self.inputs.dataset {
                 first_sync::end_scan(dataset, &mut self.known, &self.inputs.operation.metadata.name, self.inputs.now);
             }
         }
     }
 
-    /// Copies the counts and the file report of a pass into the status. Returns the remarks to append to the result
-    /// message.
-    pub(super) fn record_result(&mut self, work: &MigrateWork, report: &MigrateReport) -> String {
-        self.status.changes = report.result.as_ref().map(|result| result.changes);
-        self.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
-        self.remarks(work.root.is_some())
+    /// The report of the sources' last listing, if the operation has read a copy in their place and so lacks the entries
+    /// that this report names.
+    pub(super) fn left_out_by_scan(&self, is_from_copy: bool) -> Option<Summary> {
+        self.known.report.clone().filter(|scan| is_from_copy && !self.copies_other_version() && scan.left_out > 0)
     }
 
     /// The remarks for the result message: which version was copied, if it was chosen or read from a copy, and which
     /// files were left out.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
-        let (operation, mut text) = (&mut self.status.operation, String::new());
+        let left_out = self.left_out_by_scan(is_from_copy);
+        let operation = &mut self.status.operation;
+        let mut text = String::new();
         if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
             let is_rollback = self.inputs.operation.spec.version.is_empty();
             text = format!("; this is {}", kept::label(version));
@@ -344,15 +337,20 @@ impl<'a> State<'a> {
             }
         } else if is_from_copy {
             text.extend(operation.scan.iter().flat_map(|scan| &scan.remark).map(|remark| format!("; {remark}")));
-            // A pass that read a copy also lacks the files that the scan left out, so it shows the scan's report.
-            let names_foreign = self.status.changes.is_some_and(|it| it.replaced_foreign + it.taken_over > 0);
-            if !names_foreign && operation.report.as_ref().is_none_or(|report| report.failed == 0) {
-                operation.report =
-                    self.known.report.clone().filter(|scan| scan.left_out > 0).or(operation.report.take());
-            }
         }
-        text.extend(operation.report.as_ref().map(|report| report.remark(&self.inputs.operation.metadata.name)));
-        text
+        if operation.report.is_none() {
+            operation.report = left_out;
+        } else if let Some(scan) = left_out.filter(|scan| operation.report.as_ref() != Some(scan)) {
+            text += &format!("; {}", scan.line());
+            self.status.source_report = Some(Box::new(scan));
+        }
+        let Some(report) = &operation.report else { return text };
+        let name = &self.inputs.operation.metadata.name;
+        match self.status.account {
+            // The verdict has the counts already.
+            Some(account) if account.failed == 0 && !account.reservations().is_empty() => text + &report.examples(name),
+            _ => text + &report.remark(name),
+        }
     }
 
     /// Marks the copy that a failed pass has read as damaged, if its files differed from what the catalog records.

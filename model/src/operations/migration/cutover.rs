@@ -19,7 +19,7 @@ use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
 use crate::display::first_paths;
 use crate::file_report::FileReason;
-use crate::kinds::dataset::{Cutover, OldSources, Patterns, WriteHold};
+use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources, Patterns, WriteHold};
 use crate::kinds::{Dataset, DatasetStatus, Mount, OperationPhase, Storage};
 use crate::locations::has_given_patterns;
 use crate::own_names::RAW_KEYS;
@@ -211,7 +211,8 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
 
 /// Describes the source's entries that are not copied. They would be lost when the old source is deleted.
 fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
-    if result.files.count(FileReason::Unsupported) > 0 {
+    // An entry that has vanished is not missing. It shows a writer, for whom the next pass waits.
+    if result.account().lacking() > result.files.count(FileReason::Vanished) {
         let (line, name) = (result.files.line(), &state.inputs.operation.metadata.name);
         return Some(format!("the source has entries that are not copied ({line}; see `fluvial op report {name}`)"));
     }
@@ -284,6 +285,7 @@ pub(super) fn switched(
             .map_or(state.known.files, |it| it.files),
         executor: state.status.plan.as_ref().map(|plan| plan.reader().to_owned()).unwrap_or_default(),
         patterns: dataset.spec.mounts.iter().map(patterns).collect(),
+        left_out: state.status.operation.report.as_ref().map(LeftOutEntries::of).unwrap_or_default(),
     };
     let reader = status.source_cluster.replace(storage.spec.cluster.clone());
     status.cutover = Some(Box::new(Cutover {
@@ -343,14 +345,9 @@ fn describe(
 ) -> String {
     let (root, files) = (state.status.root.as_deref().unwrap_or_default(), state.known.files);
     let (name, operation) = (&dataset.metadata.name, &state.inputs.operation.metadata.name);
-    let mut notes = Vec::new();
-    if let Some(report) = &state.status.operation.report {
-        notes.extend(Some(report.line()).filter(|line| !line.is_empty()));
-        let dropped = report.count(FileReason::MetadataDropped);
-        if dropped > 0 {
-            notes.push(format!("{dropped} without some of their metadata"));
-        }
-    }
+    let account = state.status.account.unwrap_or_default();
+    let examples = state.status.operation.report.as_ref().map(|report| report.line());
+    let mut notes = Vec::from_iter(examples.filter(|line| !line.is_empty()));
     if !excluded.is_empty() {
         notes.push(format!(
             "{} paths in the copy are left out of the dataset: {}",
@@ -364,7 +361,7 @@ fn describe(
             first_paths(included)
         ));
     }
-    if !notes.is_empty() {
+    if !notes.is_empty() || !account.reservations().is_empty() {
         notes.push(format!("see `fluvial op report {operation}`"));
     }
     if dataset.spec.mounts.iter().any(has_given_patterns) {
@@ -378,7 +375,8 @@ fn describe(
     }
     notes.push(format!("to go back: fluvial cutover {name} --undo"));
     format!(
-        "source and copy are equal ({files} files, root {root:.12}), and the dataset now reads from {}{}; {}",
+        "{} ({files} files, root {root:.12}), and the dataset now reads from {}{}; {}",
+        account.qualify("source and copy are equal"),
         work.target.uri,
         protection::warning(state, work),
         notes.join("; ")

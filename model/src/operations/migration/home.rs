@@ -4,7 +4,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
 use super::context::{Next, State, failure};
 use super::start::{self, Request};
-use super::{check, external, location, preconditions};
+use super::{accounts, check, external, location, preconditions};
 use crate::copies::{home_state, kept};
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
@@ -172,10 +172,11 @@ pub(super) fn keep_incomplete(state: &mut State<'_>, work: &MigrateWork, report:
 /// the work makes the agent remove them.
 fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
     let (reason, message) = failure(report);
-    let mut message = format!("{message}{}", state.record_result(work, report));
+    let mut message = format!("{message}{}", accounts::record(state, work, report));
     if report.kept {
         dataset_of(state)?;
         add_incomplete(state, work, report)?;
+        accounts::keep_with_copy(state, work, report);
         message += "; what was copied is kept, and the next run copies only the rest";
     }
     message += &state.blame_source(work, &reason);
@@ -201,15 +202,17 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
         return Err((Reason::SourceEmpty, UNEXPECTEDLY_EMPTY.to_owned()));
     }
-    let mut message = "the copy is complete and verified".to_owned();
+    let remarks = accounts::record(state, work, report);
+    let mut message = accounts::verdict(state, "the copy is complete and verified");
     if report.unchanged_bytes > 0 {
         let (unchanged, sent) = (report.unchanged_bytes, totals.bytes.saturating_sub(report.unchanged_bytes));
         message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
     }
-    message += &state.record_result(work, report);
+    message += &remarks;
     if let Some(home) = add_home(state, work)? {
         home_state::completed(home, version, now);
         let home = home.clone();
+        accounts::keep_with_copy(state, work, report);
         if is_superseded {
             state.record_version(report, version);
             if state.status.version.is_none() {

@@ -6,7 +6,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure};
 use super::running::interrupt_mirror;
 use super::start::{self, Request};
-use super::{buckets, cheapest, follow, location, location_sync, preconditions, protection, rules};
+use super::{accounts, buckets, cheapest, follow, location, location_sync, preconditions, protection, rules};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::operation::RequestedScan;
@@ -261,7 +261,7 @@ pub(super) fn ended(
     report: &MigrateReport,
 ) -> Result<String, (Reason, String)> {
     let (now, spec) = (state.inputs.now, &state.inputs.operation.spec);
-    let (is_complete, remarks) = (report.phase == MigratePhase::Done, state.record_result(work, report));
+    let (is_complete, remarks) = (report.phase == MigratePhase::Done, accounts::record(state, work, report));
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
     if result.has_rewrites && work.root.is_none() {
@@ -304,11 +304,16 @@ pub(super) fn ended(
             if state.is_superseded(work, report) {
                 state.record_version(report, version);
                 let since = if state.status.version.is_none() { "; the source has changed again since" } else { "" };
-                return Ok(format!("{} is synced: {done}{remarks}{since}", work.target.uri));
+                return Ok(format!(
+                    "{} {}: {done}{remarks}{since}",
+                    work.target.uri,
+                    accounts::verdict(state, "is synced")
+                ));
             }
             state.make_current(work, report, version);
             let outcome =
                 if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
+            let outcome = accounts::verdict(state, outcome);
             let emptiness =
                 if version.totals.files == 0 { "; the source has no files, or its filter selects none" } else { "" };
             return Ok(format!("{} {outcome}: {done}{remarks}{emptiness}", work.target.uri));

@@ -5,9 +5,9 @@
 
 use super::context::{Next, State, failure};
 use super::start::{self, Request};
+use crate::account::Account;
 use crate::copies::cutover;
-use crate::file_report::FileReason;
-use crate::kinds::dataset::{Cutover, OldSources};
+use crate::kinds::dataset::{Cutover, LeftOutEntries, OldSources};
 use crate::kinds::{Dataset, DatasetStatus, MigrateAction, MigrateVerify, OperationPhase, Storage, StorageSpec};
 use crate::protocol::desired::{Comparison, Endpoint, Task};
 use crate::protocol::features;
@@ -121,6 +121,10 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
     (state.status.changes, state.status.operation.report) = (Some(result.changes), result.files.clone().non_empty());
     let (source, time, name) = (names(dataset), cutover.time, &state.inputs.operation.metadata.name);
     let remark = result.files.remark(name);
+    let account = Account::of_report(compared + unchanged, &result.files);
+    let allowed = recorded(&state.known, cutover).left_out;
+    let left_out = LeftOutEntries::of(&result.files);
+    let allows_any = matches!(state.action, MigrateAction::VerifyOldSource(options) if options.allow_left_out);
     if !result.changes.is_empty() {
         let message = format!(
             "the old source {source} has been written to since the cutover at {time:.0}: {added} added, {changed} changed, \
@@ -129,13 +133,22 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
             cutover.source.mount_point
         );
         state.fail(Reason::SourceChanged, &message)
-    } else if result.files.failed + result.files.count(FileReason::Vanished) > 0 {
+    } else if account.lacking() > left_out.count {
         state.fail(Reason::NotChecked, &format!("not all of the old source {source} could be checked{remark}"))
-    } else {
+    } else if !allows_any && !allowed.covers(&left_out) {
+        let known = match allowed.count {
+            0 => "the cutover has recorded none".to_owned(),
+            count => format!("they are not the {count} that the cutover left out"),
+        };
         let message = format!(
-            "the old source {source} is as it was cut over at {time:.0} ({} files, {compared} of them read){remark}",
-            compared + unchanged
+            "the old source {source} has entries that the dataset lacks, and {known}{remark}; save them before you delete \
+             the old source, or accept their loss with --allow-left-out"
         );
+        state.fail(Reason::LeftOut, &message)
+    } else {
+        let verdict = account.qualify(&format!("is as it was cut over at {time:.0}"));
+        let message =
+            format!("the old source {source} {verdict} ({} files, {compared} of them read){remark}", account.equal);
         state.finish(OperationPhase::Complete, Reason::Verified, &message)
     }
 }

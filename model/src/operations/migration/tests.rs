@@ -349,6 +349,7 @@ fn a_move_retires_every_other_home_and_a_copy_keeps_them() {
             kept_bytes: 0,
             keeping: Default::default(),
             claim: Default::default(),
+            account: None,
             server: String::new(),
         };
         world.dataset.status.as_mut().unwrap().homes.push(other);
@@ -522,6 +523,7 @@ fn home(storage: &str, root: &str) -> Home {
         kept_bytes: 0,
         keeping: Default::default(),
         claim: Default::default(),
+        account: None,
         server: String::new(),
     }
 }

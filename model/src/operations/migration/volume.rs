@@ -5,7 +5,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
 use super::context::{Next, State};
 use super::start::{self, Request};
-use super::{external, location, mirror, rules};
+use super::{accounts, external, location, mirror, rules};
 use crate::datasets::dataset_controller::rescan;
 use crate::file_report::FileReason;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
@@ -51,7 +51,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 /// Ends the operation with the result of its pass. The files that a failed pass has copied stay in the claim.
 pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
-    let remarks = state.record_result(work, report);
+    let remarks = accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
@@ -75,6 +75,7 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     } else {
         (Reason::Synced, "is synced")
     };
+    let outcome = accounts::verdict(state, outcome);
     let message = format!("{} in cluster {cluster} {outcome}: {done}{remarks}", work.target.uri);
     state.finish(OperationPhase::Complete, reason, &message)
 }

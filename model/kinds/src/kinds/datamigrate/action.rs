@@ -56,6 +56,7 @@ pub struct VerifyOptions {
     pub repair: bool,
     pub read_source: bool,
     pub take_over: bool,
+    pub allow_left_out: bool,
 }
 
 /// The options of mode `cutover`.
@@ -134,7 +135,12 @@ impl DataMigrateSpec {
             keep_locks: self.keep_locks,
             through: &self.through,
         };
-        let verify = VerifyOptions { repair: self.repair, read_source: self.read_source, take_over: self.take_over };
+        let verify = VerifyOptions {
+            repair: self.repair,
+            read_source: self.read_source,
+            take_over: self.take_over,
+            allow_left_out: self.allow_left_out && self.old_source,
+        };
         let cutover = CutoverOptions {
             mirror,
             deadline_seconds: self.deadline_seconds,
@@ -179,7 +185,7 @@ impl DataMigrateSpec {
             ("oldSource", self.old_source, verify),
             ("undo", self.undo, cutover),
             ("sourceLost", self.source_lost, cutover),
-            ("allowLeftOut", self.allow_left_out, cutover),
+            ("allowLeftOut", self.allow_left_out && !self.old_source, cutover),
             ("relocateTables", self.relocate_tables, cutover),
             ("deadlineSeconds", self.deadline_seconds.is_some(), cutover),
             ("allowEmpty", self.allow_empty, mirror),

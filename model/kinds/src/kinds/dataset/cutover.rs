@@ -1,5 +1,6 @@
 //! ⑧ The record of a cutover: which of the mirror's files belong to the dataset, and what its previous sources were.
 
+use fluvial_base::file_report::{FileReason, Summary};
 use fluvial_base::source_filter::{SourceFilter, literal_path, literal_pattern};
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -40,6 +41,38 @@ pub struct OldSources {
     pub executor: String,
     /// The patterns that each source had.
     pub patterns: Vec<Patterns>,
+    /// The entries that the cutover was allowed to leave out. Earlier releases recorded none.
+    #[serde(rename = "leftOut", skip_serializing_if = "LeftOutEntries::is_empty")]
+    pub left_out: LeftOutEntries,
+}
+
+/// Identifies the entries of a source that no copy has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LeftOutEntries {
+    pub count: u64,
+    /// A hash of the entries. It is empty if there are none, or if the agent was too old to compute it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hash: String,
+}
+
+impl LeftOutEntries {
+    #[must_use]
+    pub fn of(report: &Summary) -> Self {
+        Self { count: report.count(FileReason::Unsupported), hash: report.unsupported_hash.clone() }
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Whether `found` has no entry besides these, as far as the two records can tell.
+    #[must_use]
+    pub fn covers(&self, found: &Self) -> bool {
+        let lacks_hash = self.hash.is_empty() || found.hash.is_empty();
+        found.is_empty() || (found.count == self.count && (lacks_hash || found.hash == self.hash))
+    }
 }
 
 /// The `include` and `exclude` of a source.

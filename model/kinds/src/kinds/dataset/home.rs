@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use fluvial_base::account::Account;
 use fluvial_base::place::Place;
 use jiff::Timestamp;
 use schemars::JsonSchema;
@@ -89,6 +90,25 @@ pub struct Home {
     pub keeping: KeepStatus,
     #[serde(default, skip_serializing_if = "ClaimStatus::is_default")]
     pub claim: ClaimStatus,
+    /// How the copy differed from its source after its last pass. Absent until a pass has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Box<CopyAccount>>,
+}
+
+/// The account of a copy, and the reports that list its entries.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CopyAccount {
+    pub counts: Account,
+    /// When the pass ended.
+    #[schemars(with = "crate::schema::Time")]
+    pub time: Timestamp,
+    /// The root of the pass's report.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub rows_root: String,
+    /// If the pass read another copy: the root of the report that names what the source has and both copies lack.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source_rows_root: String,
 }
 
 impl Home {
@@ -115,6 +135,7 @@ impl Home {
             kept_bytes: 0,
             keeping: KeepStatus::default(),
             claim: ClaimStatus::default(),
+            account: None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Operations of several passes, with agents that know them.
 
+mod accounts;
 mod buckets;
 mod claim_targets;
 mod cutovers;

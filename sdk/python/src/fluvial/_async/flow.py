@@ -165,6 +165,7 @@ class AsyncSteps(ABC):
         take_over: bool = False,
         old_source: bool = False,
         read_source: bool = False,
+        allow_left_out: bool = False,
         **options: Unpack[StepOptions],
     ) -> AsyncFlow:
         """Reads the dataset's copies again, and fails if one differs. The run's `report()` names the files.
@@ -175,10 +176,12 @@ class AsyncSteps(ABC):
             take_over: After a hub was restored, take back the copies that have changed since its snapshot.
             old_source: After a cutover, check instead that nobody has written to the old source since.
             read_source: With `old_source`, read every file, even if its size, time and ETag are unchanged.
+            allow_left_out: With `old_source`, succeed despite entries that were not copied and cannot be compared.
             options: See `StepOptions`.
 
         """
         spec = {"mode": "verify", **_enabled(takeOver=take_over, oldSource=old_source, readSource=read_source)}
+        spec |= _enabled(allowLeftOut=allow_left_out)
         return self._migration("verify", {"to": _in_storage(storage), "repair": repair, **spec}, options)
 
     def cutover(

@@ -1,0 +1,50 @@
+//! ③⑧ Keeps the account of a pass in the statuses of its operation and of its copy, and words verdicts from it.
+
+use super::context::State;
+use crate::kinds::dataset::CopyAccount;
+use crate::protocol::desired::MigrateWork;
+use crate::protocol::report::{MigrateReport, PassResult};
+
+/// Copies the counts, the account and the file report of a pass into the statuses. Returns the remarks to append to the
+/// result message.
+pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> String {
+    let result = report.result.as_deref();
+    let status = &mut state.status;
+    status.changes = result.map(|result| result.changes);
+    if result.is_none() && status.account.is_some() && !status.passes.estimated {
+        // A follower's pass has failed before it knew anything, so the last account and its report still stand.
+        return String::new();
+    }
+    status.operation.report = result.and_then(|result| result.files.clone().non_empty());
+    status.source_report = None;
+    // A pass that was stopped before it began to write has no version, and its report is only a plan.
+    let mut account = result.filter(|_| report.version.is_some()).map(PassResult::account);
+    let is_from_copy = work.root.is_some();
+    if let Some((account, scan)) = account.as_mut().zip(state.left_out_by_scan(is_from_copy)) {
+        // A pass that reads a bucket reports the keys that it leaves out there, and the scan has reported the same keys.
+        account.leave_out(scan.left_out.saturating_sub(account.left_out));
+    }
+    state.status.account = account;
+    keep_with_copy(state, work, report);
+    state.remarks(is_from_copy)
+}
+
+/// Stores the account that [`record`] has made in the catalog entry of the pass's copy, where it outlasts the operation.
+pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
+    let Some((counts, result)) = state.status.account.zip(report.result.as_ref()) else { return };
+    let scan = state.left_out_by_scan(work.root.is_some());
+    let account = CopyAccount {
+        counts,
+        time: state.inputs.now,
+        rows_root: result.files.rows_root.clone(),
+        source_rows_root: scan.map(|scan| scan.rows_root).unwrap_or_default(),
+    };
+    if let Some(home) = state.home_of(work) {
+        home.account = Some(Box::new(account));
+    }
+}
+
+/// A verdict such as "is up to date", with the reservations of the last pass's account.
+pub(super) fn verdict(state: &State<'_>, verdict: &str) -> String {
+    state.status.account.unwrap_or_default().qualify(verdict)
+}
