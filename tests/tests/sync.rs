@@ -1,5 +1,6 @@
 //! Sync, verify and cutover as people run them, and migrations of sources that change or have bad files.
 
+mod accounts;
 mod adoption;
 mod archived;
 mod cutover;

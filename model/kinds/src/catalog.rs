@@ -6,6 +6,7 @@
 //!
 //! Deliberately absent: Secrets, storage options, and logins in URIs.
 
+pub mod accounts;
 pub mod attention;
 mod caches;
 mod copies;
@@ -38,6 +39,8 @@ pub const TABLES: &[Table] = &[
     usage::READERS,
     copies::COPIES,
     copies::HOMES,
+    accounts::COPY_ACCOUNTS,
+    accounts::COPY_ENTRIES,
     copies::COPY_RULES,
     copies::OUTSIDE_GRANTS,
     operations::SYNCS,

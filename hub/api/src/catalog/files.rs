@@ -1,9 +1,9 @@
-//! ② The tables `files`, `directories` and `file_changes`, computed from manifest blocks
+//! ② The tables `files`, `directories`, `file_changes` and `copy_entries`, computed from manifest blocks
 //! (`docs/decisions/0039-file-index.md`).
 //!
 //! [`virtual_table`] connects the tables to SQLite, and [`plan`] picks the conditions that narrow a scan. [`scope`]
-//! finds the datasets and versions; [`search`], [`directories`] and [`changes`] walk their manifests. [`index`] tells a
-//! search which blocks it can skip, and [`indexer`] keeps the index up to date.
+//! finds the datasets and versions; [`search`], [`directories`] and [`changes`] walk their manifests, and [`entries`]
+//! reads the reports of their copies. [`index`] tells a search which blocks it can skip, and [`indexer`] keeps the index up to date.
 //!
 //! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes a query slower
 //! but not incomplete; a block that cannot be read is an error; a dataset that the caller may not see is treated as if
@@ -11,6 +11,7 @@
 
 mod changes;
 mod directories;
+mod entries;
 mod heads;
 mod index;
 mod index_writer;
@@ -34,6 +35,7 @@ pub(super) use self::reading::FileAccess;
 pub(super) fn register(connection: &Connection, access: &Arc<FileAccess>) -> rusqlite::Result<()> {
     virtual_table::register::<search::Search>(connection, access)?;
     virtual_table::register::<directories::Directories>(connection, access)?;
+    virtual_table::register::<entries::Entries>(connection, access)?;
     virtual_table::register::<changes::Changes>(connection, access)
 }
 

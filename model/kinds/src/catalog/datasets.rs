@@ -3,7 +3,7 @@
 use fluvial_base::table::{Row, Rows};
 
 use super::declare::{annotations, json, non_empty, table};
-use super::{copies, history};
+use super::{accounts, copies, history};
 use crate::kinds::dataset::EngineStatus;
 use crate::kinds::{Dataset, DatasetStatus, Mount, Site};
 use crate::meta::{DESCRIPTION, ObjectMeta};
@@ -109,6 +109,7 @@ pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row>
     rows.extend(dataset.sources().iter().map(|source| source_row(meta, status, source, site(source))));
     rows.extend(status.engines.iter().map(|engine| engine_row(meta, engine)));
     rows.extend(copies::of_dataset(dataset, status));
+    rows.extend(accounts::of_dataset(dataset, status));
     rows.extend(history::of_dataset(meta, status, other.and_then(|other| other.status.as_ref()).unwrap_or(&none)));
     rows
 }

@@ -1,0 +1,98 @@
+//! ② The scan of `copy_entries`: reads the file reports that the accounts of a dataset's copies name.
+
+use std::sync::Arc;
+
+use fluvial_base::file_report::{self, FileReason};
+use fluvial_base::manifest::{ReadError, Root};
+use fluvial_kinds::catalog::Table;
+use fluvial_kinds::catalog::accounts::{COPY_ENTRIES, CopyName, EntryRow};
+use serde::Deserialize;
+
+use super::heads::Head;
+use super::plan::Conditions;
+use super::reading::Reading;
+use super::scope::Scope;
+use super::virtual_table::Scan;
+use crate::catalog::query::{Failure, QueryError};
+
+pub(super) struct Entries {
+    reading: Arc<Reading>,
+    scope: Scope,
+    /// The unfinished reports of the current dataset. The last in the list is being read.
+    reports: Vec<Report>,
+}
+
+struct Report {
+    copy: Arc<CopyName>,
+    lines: Box<dyn Iterator<Item = Result<String, ReadError>>>,
+    /// The report is about the source, and may have rows of another copy besides the entries that are left out.
+    is_of_source: bool,
+}
+
+#[derive(Deserialize)]
+struct Line {
+    path: String,
+    reason: String,
+    message: String,
+}
+
+impl Scan for Entries {
+    const TABLE: Table = COPY_ENTRIES;
+    type Row = EntryRow;
+
+    fn start(reading: Arc<Reading>, conditions: Conditions) -> Result<Self, Failure> {
+        Ok(Self { scope: Scope::new(&reading, conditions, None)?, reading, reports: Vec::new() })
+    }
+
+    fn next_row(&mut self) -> Result<Option<EntryRow>, Failure> {
+        loop {
+            let Some(report) = self.reports.last_mut() else {
+                let Some(head) = self.scope.next_dataset()? else { return Ok(None) };
+                self.reports = self.reports_of(&head)?;
+                continue;
+            };
+            let Some(line) = report.lines.next() else {
+                self.reports.pop();
+                continue;
+            };
+            let unreadable = |why: &dyn std::error::Error| unreadable(&self.reading, &report.copy, why);
+            let line = line.map_err(|error| unreadable(&error))?;
+            let Line { path, reason, message } = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
+            if !report.is_of_source || FileReason::named(&reason).is_some_and(FileReason::is_left_out) {
+                return Ok(Some(EntryRow { copy: Arc::clone(&report.copy), path, reason, message }));
+            }
+        }
+    }
+}
+
+impl Entries {
+    fn reports_of(&self, head: &Head) -> Result<Vec<Report>, Failure> {
+        let (namespace, dataset) = &head.name;
+        let mut reports = Vec::new();
+        for home in self.reading.status(&head.name)?.homes.iter().rev() {
+            let Some(account) = &home.account else { continue };
+            let copy = Arc::new(CopyName {
+                namespace: namespace.clone(),
+                dataset: dataset.clone(),
+                storage: home.storage.clone(),
+                uri: home.uri.clone(),
+            });
+            for (root, is_of_source) in [(&account.source_rows_root, true), (&account.rows_root, false)] {
+                let Ok(root) = root.parse::<Root>() else { continue };
+                let reading = Arc::clone(&self.reading);
+                let lines = Box::new(file_report::read(root, move |hash| reading.block(hash)));
+                reports.push(Report { copy: Arc::clone(&copy), lines, is_of_source });
+            }
+        }
+        Ok(reports)
+    }
+}
+
+fn unreadable(reading: &Reading, copy: &CopyName, why: &dyn std::error::Error) -> Failure {
+    let CopyName { namespace, dataset, storage, .. } = copy;
+    let message = format!(
+        "cannot list the entries of the copy of {namespace}/{dataset} in {storage}: {why}. The next sync of that copy lists \
+         them again. To query the other datasets, add the condition dataset != '{dataset}'"
+    );
+    reading.check_deadline().err().unwrap_or(Failure::Query(QueryError::Sql { message }))
+}

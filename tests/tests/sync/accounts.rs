@@ -1,0 +1,60 @@
+//! Verdicts about two places, and the accounts in SQL.
+
+use std::fs;
+use std::os::unix::net::UnixListener;
+
+use fluvial_tests::federation::{Api, Up};
+use serde_json::json;
+
+use super::{run, small_dataset};
+
+fn entries(api: &Api) -> Vec<String> {
+    let rows =
+        api.query("select storage || ' ' || class || ' ' || path as entry from copy_entries order by 1").unwrap();
+    rows.as_array().unwrap().iter().map(|row| row["entry"].as_str().unwrap().to_owned()).collect()
+}
+
+// Promise: accounts/sql
+// Promise: accounts/verdict
+// Promise: sync/old-source
+#[test]
+fn no_verdict_hides_an_entry_that_only_one_end_has() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("odd");
+    let mirror = up.folder().join("one/odd");
+    small_dataset(api, up.folder());
+    fs::create_dir(&source).unwrap();
+    for name in ["stays", "leaves"] {
+        fs::write(source.join(name), name).unwrap();
+    }
+    run(api, &format!("dataset create odd --mount {} --option skip_unsupported=true --wait", source.display()), 0, "");
+    run(api, "sync odd --to one --wait", 0, "is up to date: 2 added");
+    assert_eq!(
+        api.query("select is_equal, copied from copy_accounts").unwrap(),
+        json!([{ "is_equal": 1, "copied": 2 }])
+    );
+
+    UnixListener::bind(source.join("socket")).unwrap();
+    fs::remove_file(source.join("leaves")).unwrap();
+    fs::write(mirror.join("theirs"), "theirs").unwrap();
+    let verdict = "is up to date, except for 1 left out, 1 kept at the target that left the source and 1 kept at";
+    run(api, "sync odd --to one --no-delete --name second --wait", 0, verdict);
+    run(api, "delete datamigrate second", 0, "");
+    assert_eq!(entries(api), ["one foreign theirs", "one left_out socket", "one retained leaves"]);
+    let totals = api.query("select is_equal, at_source, at_target from copy_accounts").unwrap();
+    assert_eq!(totals, json!([{ "is_equal": 0, "at_source": 2, "at_target": 3 }]));
+    assert_eq!(run(api, "dataset report odd", 0, "Unsupported socket").lines().count(), 1);
+    run(api, "verify odd", 0, "the last pass to one ended with 1 left out");
+
+    let comparison = format!("verify {} {}", source.display(), mirror.display());
+    run(api, &comparison, 1, "1 of the source's entries could not be compared");
+    run(api, &format!("{comparison} --allow-left-out"), 0, "1 left out");
+
+    run(api, "cutover odd --to one", 1, "--allow-left-out");
+    run(api, "cutover odd --to one --allow-left-out", 0, "source and copy are equal, except for 1 left out");
+    run(api, "verify odd --old-source", 0, "except for 1 left out");
+    fs::rename(source.join("socket"), source.join("another")).unwrap();
+    run(api, "verify odd --old-source", 1, "they are not the 1 that the cutover left out");
+    run(api, "verify odd --old-source --allow-left-out", 0, "another");
+}
