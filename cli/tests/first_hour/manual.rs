@@ -159,6 +159,41 @@ fn each_command_brings_its_own_server_and_identity() {
     assert_eq!(azurite.blob("site/index.html"), b"live");
 }
 
+/// The clouds' own programs are replaced by ones that leave the same files, and their servers by ones on this machine.
+#[test]
+fn the_guide_copies_a_bucket_from_s3_to_r2_gcs_and_azure() {
+    let s3 = Minio::start();
+    let r2 = Minio::start();
+    let azurite = Azurite::start();
+    s3.create_bucket("raw");
+    r2.create_bucket("archive");
+    let large = fluvial_tests::tree::bytes(1, 9 << 20);
+    s3.put_object("raw", "photos/cat.jpg", b"cat");
+    s3.put_object("raw", "photos/film.mp4", &large);
+    let [to_r2, to_gcs, to_azure]: [String; 3] =
+        blocks("docs/guides/cloud-accounts.md")[..3].to_vec().try_into().unwrap();
+    let script = read("cli/tests/first_hour/other-clouds.sh")
+        .replace("GUIDE_R2\n", &to_r2.replace("https://ACCOUNT_ID.r2.cloudflarestorage.com", "$STAND_IN_R2"))
+        .replace("GUIDE_GCS\n", &to_gcs)
+        .replace("GUIDE_AZURE\n", &to_azure.replace("ACCOUNT", "devstoreaccount1").replace("//archive", "//container"));
+    let stand_ins = repo_root().join("tests/tests/cloud_accounts/other_clouds.py");
+    let variables = [
+        ("STAND_INS", stand_ins.to_str().unwrap()),
+        ("S3_URL", &s3.endpoint),
+        ("S3_KEY", &s3.access_key),
+        ("S3_SECRET", &s3.secret_key),
+        ("R2_URL", &r2.endpoint),
+        ("R2_KEY", &r2.access_key),
+        ("R2_SECRET", &r2.secret_key),
+        ("BLOB_URL", &azurite.endpoint),
+        ("BLOB_SAS", fluvial_tests::azurite::TOKEN),
+        ("BLOB_KEY", Azurite::KEY),
+    ];
+    run(script, &variables);
+    assert!(r2.get_object("archive", "photos/film.mp4") == large);
+    assert!(azurite.blob("photos/film.mp4") == large);
+}
+
 /// With `FLUVIAL_EARLIER_BIN`, that program registers the pairs.
 #[test]
 fn pairs_of_the_previous_release_go_on_without_a_new_copy() {
