@@ -278,7 +278,7 @@ impl AttributeSupport {
         self.refused_classes.lock().unwrap_or_else(PoisonError::into_inner).insert(class.to_owned());
     }
 
-    pub(super) fn has_refused_class(&self, class: &str) -> bool {
+    fn has_refused_class(&self, class: &str) -> bool {
         self.refused_classes.lock().unwrap_or_else(PoisonError::into_inner).contains(class)
     }
 

@@ -173,7 +173,7 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
             return Ok(());
         };
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
-        shared.listing.report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))
+        shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))
     };
     if lacks(&Locks::default()).is_empty() && wanted_class.is_none() {
         if may_be_locked {
@@ -189,11 +189,11 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
         return Err(changed(target));
     }
     if let Some(class) = wanted_class.filter(|class| present.storage_class.as_ref() != Some(class))
-        // The write that the store refused has been reported already.
-        && !(target.has_refused_class(class) && shared.listing.reported(&row.path)?.is_some())
+        // A write that the store refused for its class has reported that already.
+        && !shared.listing.row_of(row.path.as_str())?.is_some_and(|file| file.message.contains(class.as_str()))
     {
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");
-        shared.report(&row.path, FileReason::MetadataDropped, &why)?;
+        shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))?;
     }
     let missing = lacks(&present.locks);
     if missing.is_empty() {

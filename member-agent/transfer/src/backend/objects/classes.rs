@@ -41,9 +41,4 @@ impl Objects {
     pub(crate) fn keeps_classes(&self) -> bool {
         self.client.options.keeps_classes
     }
-
-    /// Whether an object was written without this class, because the store refused it.
-    pub(crate) fn has_refused_class(&self, class: &str) -> bool {
-        self.client.support.has_refused_class(class)
-    }
 }
