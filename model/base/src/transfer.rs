@@ -278,17 +278,12 @@ pub struct Traffic {
     pub relayed_percent: Option<u64>,
 }
 
-/// How long the steps of a pass over a [`LARGE_LISTING`] took.
+/// How long a pass over a [`LARGE_LISTING`] took.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PassTimes {
     /// Listing both ends, and planning.
     pub comparing_seconds: u64,
-    /// Writing, removing and locking.
-    pub writing_seconds: u64,
-    /// How long no object of the sources had been written when they were half listed, by the clocks of their stores. `None`
-    /// if one was written during the pass, or if a source does not say when its files were written.
-    pub quiet_seconds: Option<u64>,
 }
 
 /// A limit that stops a pass.

@@ -14,7 +14,6 @@ use crate::endpoint::RESERVED_PATTERNS;
 use crate::kinds::dataset::Cutover;
 use crate::kinds::{DatasetStatus, Home, Mount, Storage};
 use crate::source_filter::literal_path;
-use crate::transfer::PassTimes;
 use crate::uri::contains;
 
 /// The directories at the top of a Storage that are Fluvial's own.
@@ -24,12 +23,6 @@ const CREATION_TIME_PRECISION: SignedDuration = SignedDuration::from_secs(1);
 /// How long a source must be seen to stand still before the switch. That gives a writer that is still running time to make a
 /// visible change.
 pub(crate) const QUIET_SECONDS: u64 = 3;
-
-/// Whether one pass over a large bucket proves a cutover, although it may have had changes to copy. The upload times must
-/// show that the writers had stopped, and the pass must have ended so soon that its listing is still recent.
-pub(crate) fn is_proof(times: PassTimes) -> bool {
-    times.quiet_seconds >= Some(QUIET_SECONDS) && times.writing_seconds <= QUIET_SECONDS + times.comparing_seconds / 10
-}
 
 /// Whether this copy is the mirror that the cutover has made the dataset's source.
 pub(crate) fn is_mirror(cutover: &Cutover, home: &Home) -> bool {

@@ -1,8 +1,8 @@
 //! Syncs and cutovers of buckets whose listings take long.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
@@ -69,23 +69,49 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     assert_eq!(new.get_object("new", &theirs).unwrap(), "theirs");
 }
 
-// Promise: sync/short-stop
+// Promise: sync/two-listings
 #[test]
-fn a_cutover_lists_once_if_the_writers_have_stopped() {
-    let (up, old, new) = (Up::start(1, &["a"]), MemoryS3::start(), MemoryS3::start());
+fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
+    // Each listing of the old bucket waits after its first page, until the writer has added a key to that page.
+    let is_writing = Arc::new(AtomicBool::new(false));
+    let is_held = Arc::new(AtomicBool::new(false));
+    let gate = (is_writing.clone(), is_held.clone(), Arc::new(AtomicBool::new(false)));
+    let old = MemoryS3::start_with_gate(move |request| {
+        let (is_writing, is_held, has_begun) = &gate;
+        let Some(query) = request.uri.query().filter(|query| query.contains("list-type")) else { return Verdict::Pass };
+        if !query.contains("token") && !query.contains("start-after") {
+            has_begun.store(is_writing.load(Ordering::SeqCst), Ordering::SeqCst);
+            return Verdict::Pass;
+        }
+        if has_begun.swap(false, Ordering::SeqCst) {
+            is_held.store(true, Ordering::SeqCst);
+        }
+        if is_held.load(Ordering::SeqCst) { Verdict::Hold } else { Verdict::Pass }
+    });
+    let up = Up::start(1, &["a"]);
     let api = &up.api;
+    let new = MemoryS3::start();
     old.generate("old", 52_000, key, b"1");
     name_ends(api, &old, &new);
     run(api, "sync d --to new --path / --wait", 0, "52000 added, 50.78KiB transferred");
-    (0..100).for_each(|number| old.put_object("old", &key(number * 500), b"changed"));
-    let changed = Instant::now();
     let plan = run(api, "cutover d --to new --dry-run", 0, "must stop for about");
-    assert!(plan.contains("100 changed") && plan.contains("Room:"), "{plan}");
-    wait_for(DEADLINE, "the quiet period", || if changed.elapsed().as_secs() > 4 { Ok(()) } else { Err(()) });
+    assert!(plan.contains("Room:"), "{plan}");
 
-    run(api, "cutover d --to new --name switch", 0, "source and copy are equal (52000 files");
-    let status = &api.get("datamigrate", "switch").unwrap()["status"];
-    let passes = (status["passes"]["ended"].as_u64(), status["changes"]["changed"].as_u64());
-    assert_eq!(passes, (Some(1), Some(100)));
-    assert_eq!(new.get_object("new", &key(500)).unwrap(), "changed");
+    is_writing.store(true, Ordering::SeqCst);
+    run(api, "cutover d --to new --deadline 1s --name early --no-wait", 0, "");
+    let mut written = Vec::new();
+    let status = wait_for(DEADLINE, "the end of the cutover", || {
+        if is_held.load(Ordering::SeqCst) {
+            written.push(format!("arrivals/{}", written.len()));
+            old.put_object("old", written.last().unwrap(), b"order");
+            is_held.store(false, Ordering::SeqCst);
+        }
+        let status = api.get("datamigrate", "early").unwrap()["status"].clone();
+        if status["phase"] == "Complete" || status["phase"] == "Failed" { Ok(status) } else { Err(status) }
+    });
+    assert_eq!(status["reason"], "SourceChanging", "{status}");
+
+    is_writing.store(false, Ordering::SeqCst);
+    run(api, "cutover d --to new", 0, &format!("({} files", 52_000 + written.len()));
+    assert!(written.iter().all(|key| new.get_object("new", key).is_some()));
 }

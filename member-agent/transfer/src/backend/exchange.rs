@@ -57,11 +57,6 @@ impl Reply {
         self.time_in("last-modified")?.as_second().checked_mul(1_000_000_000)
     }
 
-    /// The time of the response, by the server's clock.
-    pub(super) fn date(&self) -> Option<jiff::Timestamp> {
-        self.time_in("date")
-    }
-
     fn time_in(&self, header: &str) -> Option<jiff::Timestamp> {
         jiff::fmt::rfc2822::parse(self.header(header)?).ok().map(|time| time.timestamp())
     }

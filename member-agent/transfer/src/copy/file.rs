@@ -87,7 +87,6 @@ async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), Transfer
     let owner = foreign::before_write(&shared, &row, &candidates).await?;
     let mut outcome =
         Box::pin(shared.attempt(&row, &candidates)).await.map_err(|error| shared.unless_in_doubt(&row, error));
-    shared.has_seen_writer.fetch_or(matches!(outcome, Err(FileError::Changed)), Ordering::Relaxed);
     if matches!(outcome, Err(FileError::Changed))
         && shared.job.source_root.is_none()
         && shared.tables.commit(&row).is_some()

@@ -124,7 +124,7 @@ pub(super) async fn run(
         _ => {}
     }
     let mut report = report.map_err(|error| archived::with_advice(&shared, error))?;
-    report.times = stopwatch.times(&shared).await?;
+    report.times = stopwatch.times();
     early.iter().for_each(|early| early.add_to(&mut report));
     Ok(report)
 }
@@ -179,7 +179,6 @@ async fn plan_and_apply(
         job.max_bytes.filter(|max| planned.bytes + planned.compared_bytes > *max).map(|_| Limit::Bytes)
     };
     stopwatch.planned();
-    let planned_time = Instant::now();
     let intent = intent(shared, stopped_by)?;
     let permit = gate.open(intent).await?;
     if job.dry_run || stopped_by.is_some() {
@@ -242,10 +241,9 @@ async fn plan_and_apply(
         return Box::pin(check_kept(shared, job.source_root, &mut report)).await.map(|()| report);
     }
 
-    stopwatch.wrote_since(planned_time);
     let has_failures = files.failed > 0;
     let applied = Applied { changes, restores, stopped_by, has_written, has_removals, has_failures };
-    Box::pin(verify_and_commit(shared, applied, stopwatch, earlier)).await
+    Box::pin(verify_and_commit(shared, applied, earlier)).await
 }
 
 /// What the steps of a pass have done.
@@ -263,7 +261,6 @@ struct Applied {
 async fn verify_and_commit(
     shared: &Arc<Shared>,
     applied: Applied,
-    stopwatch: &mut Stopwatch,
     earlier: &Changes,
 ) -> Result<CopyReport, TransferError> {
     let job = &shared.job;
@@ -281,9 +278,7 @@ async fn verify_and_commit(
     let (mut report, verified, account) = shared.blocking(verify).await?;
     report.restores = restores;
     if job.keeps_locks && report.is_complete() {
-        let began = Instant::now();
         report.changes.locked = Box::pin(locks::apply(shared)).await?;
-        stopwatch.wrote_since(began);
         report.files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     }
     // The account is finished only now, because a lock that cannot be set fails its object.

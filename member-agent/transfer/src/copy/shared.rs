@@ -1,6 +1,5 @@
 //! What the planner and all streams of a pass share: listings, limits on memory and streams, and the tally.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use blake3::hazmat::ChainingValue;
@@ -134,8 +133,6 @@ pub(super) struct Shared {
     pub(super) cluster: Option<Arc<dyn Cluster>>,
     /// Set once the plan has turned out to have enough work for several machines.
     pub(super) pool: OnceLock<Arc<Pool>>,
-    /// Whether a file of the source has changed since it was listed.
-    pub(super) has_seen_writer: AtomicBool,
     /// Counts the changes that the pass has made so far.
     pub(super) tally: Mutex<Changes>,
     /// When the last successful probe of the target began.
@@ -165,7 +162,6 @@ impl Shared {
             top_modes: listings.top_modes,
             last_pass: listings.last_pass,
             deltas: Arc::new(Semaphore::new(DELTAS)),
-            has_seen_writer: AtomicBool::new(false),
             tally: Mutex::default(),
             target_probed: tokio::sync::Mutex::default(),
             spool,

@@ -4,7 +4,8 @@
 //! its digest was verified. Fluvial's own writers are paused from before that pass until the transaction that switches
 //! the source. The user must stop any other writers. If the source keeps changing, the cutover fails at its deadline.
 //!
-//! A large bucket is not listed a second time if its upload times show that the writers had stopped before the first listing.
+//! The first pass never proves equality, however old the upload times of a bucket are. They show neither a deletion, nor a
+//! write to a key that the listing has already passed.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use super::context::{Next, State};
 use super::{
     buckets, follow, going_back, location, mirror, old_sources, protection, readers, relocation, rules, start,
 };
-use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, is_proof, reserved_in};
+use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
 use crate::display::first_paths;
@@ -174,7 +175,7 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     let was_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
-    let is_equal = (was_equal || result.times.is_some_and(is_proof))
+    let is_equal = was_equal
         && state.known.root == state.status.root
         && result.files.count(FileReason::Vanished) == 0;
     let done = start::describe(&result.changes);

@@ -195,7 +195,8 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     prices.add_archived(&mut plan, route, &traffic, spec.restore_archived.is_some());
     prices.add_retrieval(&mut plan, route, &traffic);
     if spec.mode == MigrateMode::Cutover && spec.common.dry_run && estimate.is_some() {
-        plan.stop_seconds = Some(state.status.passes.comparing_seconds.unwrap_or(0) + QUIET_SECONDS);
+        // One pass copies the last changes, and a second one proves that there are no more.
+        plan.stop_seconds = Some(2 * state.status.passes.comparing_seconds.unwrap_or(0) + QUIET_SECONDS);
     }
     plan.suggestion = through::suggestion(state, prices, route, request.target, &traffic).unwrap_or_default();
     if estimate.is_some()

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +11,6 @@ use fluvial_base::manifest::File;
 use fluvial_base::own_names;
 use http::request::Parts;
 use http::{Method, StatusCode};
-use jiff::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
@@ -75,8 +74,6 @@ pub(super) struct Client {
     /// Whether the answer to a HEAD may lack the number of tags although the object has some. It is set until the store
     /// has given that number, or has shown that it has no tags.
     pub(super) may_omit_tag_count: AtomicBool,
-    /// When the store answered the first listing, by its own clock.
-    pub(super) first_listing_time: OnceLock<Timestamp>,
     pub(super) support: AttributeSupport,
     pub(super) connection: Connection,
     pub(super) checksum_probes: Arc<ChecksumProbes>,
@@ -475,9 +472,6 @@ impl<'a> Request<'a> {
             let request = http::Request::from_parts(parts, self.body.clone());
             let mut reply = client.connection.transmit(op, path, request, self.limit, self.expected).await?;
             if reply.status.is_success() {
-                if op == "list" {
-                    client.first_listing_time.get_or_init(|| reply.date().unwrap_or(Timestamp::UNIX_EPOCH));
-                }
                 if !self.needs_result || is_finished(&reply.text(), dialect) {
                     return Ok(reply);
                 }

@@ -35,11 +35,6 @@ impl Objects {
         self.selector.select(found, |found| self.list_tree(Wanted::WhateverIsListed, found)).await
     }
 
-    /// When the store answered this backend's first listing, by the store's clock. It is 1970 if the store did not say.
-    pub(crate) fn first_listing_time(&self) -> Option<jiff::Timestamp> {
-        self.client.first_listing_time.get().copied()
-    }
-
     pub(super) async fn page(&self, range: KeyRange, most: usize) -> Result<Page, TransferError> {
         let page = self.service.list(&range, most).await?;
         if let Some(outside) = page.objects.iter().find(|object| !object.key.starts_with(&range.prefix)) {

@@ -206,7 +206,6 @@ fn client(
                 && !s3_endpoints::is_aws(&route.account.endpoint),
         ),
         lists_by_markers: AtomicBool::new(false),
-        first_listing_time: std::sync::OnceLock::new(),
         lists_metadata: AtomicBool::new(false),
         support: AttributeSupport::new(&dialect.limits),
         connection: Connection::new(route.account.http.clone(), name.clone(), &location.context),

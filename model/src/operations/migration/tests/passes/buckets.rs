@@ -120,30 +120,16 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
     }
 }
 
-// Promise: sync/proof
-// Promise: sync/short-stop
+// Promise: sync/two-listings
 #[test]
-fn one_pass_over_a_large_bucket_proves_a_cutover_only_if_the_writers_had_stopped() {
-    use crate::transfer::PassTimes;
-    for (quiet_seconds, writing_seconds, has_writers, is_done) in [
-        (Some(3), 0, false, true),
-        (Some(900), 63, false, true),
-        (Some(900), 64, false, false),
-        (Some(2), 0, false, false),
-        (None, 0, false, false),
-        (Some(900), 0, true, false),
-    ] {
-        let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
-        if has_writers {
-            run.world.dataset.spec.access_modes = vec!["ReadWriteMany".into()];
-        }
-        run.step(None);
-        let mut report = passed("changed", Changes { changed: 100, ..Changes::default() });
-        report.result.as_mut().unwrap().times =
-            Some(PassTimes { comparing_seconds: 600, writing_seconds, quiet_seconds });
-        let (phase, message) = run.step(Some(report));
-        assert_eq!(phase == OperationPhase::Complete, is_done, "{quiet_seconds:?} {writing_seconds}: {message}");
-        let deadline = run.world.operation.status.unwrap().passes.deadline;
-        assert_eq!(deadline, (!is_done).then(|| NOW + SignedDuration::from_mins(30)));
-    }
+fn one_pass_over_a_large_bucket_proves_no_cutover() {
+    // Agents of earlier releases also report for how long they believe the source to have been quiet.
+    let times = serde_json::json!({ "comparing_seconds": 600, "writing_seconds": 0, "quiet_seconds": 86_400 });
+    let mut run = Run::after(MigrateMode::Sync, MigrateMode::Cutover);
+    run.step(None);
+    let mut report = passed("full", Changes::default());
+    report.result.as_mut().unwrap().times = serde_json::from_value(times).unwrap();
+    assert_eq!(run.step(Some(report)).0, OperationPhase::Pending);
+    assert_eq!(run.known().cutover, None);
+    assert_eq!(run.world.operation.status.unwrap().passes.deadline, Some(NOW + SignedDuration::from_mins(30)));
 }
