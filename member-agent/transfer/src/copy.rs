@@ -72,6 +72,7 @@ use self::buffered::Buffered;
 pub use self::buffered::STOP_LIMIT;
 pub use self::discard::{abort_uploads, discard, discard_from_shared, forget};
 pub use self::job::{CopyContext, CopyJob, CopyReport, DEFAULT_PART_SIZE, DEFAULT_STREAMS, Mode, Verify};
+pub use self::listings::abandon_listings;
 pub use self::nodes::{Cluster, MESSAGE_QUEUE, Order, Replies, Reply, Settings};
 pub use self::progress::{Clock, Phase, Progress};
 pub use self::restored::Restored;

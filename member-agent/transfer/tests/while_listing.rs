@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::MirrorRules;
-use fluvial_transfer::copy::Mode;
+use fluvial_transfer::copy::{Mode, abandon_listings};
 use fluvial_transfer::{CopyJob, Location, TransferError, copy};
 
 use crate::support::proxy::{Act, Proxy};
@@ -109,4 +111,58 @@ async fn nothing_is_written_early_into_a_target_with_files_or_under_a_limit() {
         assert!(copy(job, bench.context()).await.unwrap().stopped_by.is_some());
         assert!(target.stat(&RelativePath::parse("a").unwrap()).await.is_err());
     }
+}
+
+/// Cancels a first pass from `source` to `copy` while it copies early, and returns its job.
+async fn interrupted(minio: &Minio, bench: &Bench) -> (CopyJob, Proxy) {
+    minio.put("source/a", b"ours").await;
+    minio.put("source/b", b"ours").await;
+    let context = bench.context();
+    let cancel = context.cancel.clone();
+    let is_resumed = Arc::new(AtomicBool::new(false));
+    let may_read = is_resumed.clone();
+    let proxy = Proxy::start(minio.port, move |asked| {
+        let is_object = asked.target.ends_with("source/a") || asked.target.ends_with("source/b");
+        if is_object && !may_read.load(Ordering::SeqCst) {
+            cancel.cancel();
+            return Act::Answer("503 Slow Down".into());
+        }
+        Act::Pass
+    });
+    let job = while_listing(&minio.location_at(proxy.port, "source"), &minio.location("copy"));
+    assert!(matches!(copy(job.clone(), context).await, Err(TransferError::Cancelled { .. })));
+    is_resumed.store(true, Ordering::SeqCst);
+    (job, proxy)
+}
+
+// Promise: sync/takeover
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_copy_with_keep_foreign_writes_nothing_beside_a_foreign_file() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let (job, _proxy) = interrupted(&minio, &bench).await;
+    // The interrupted pass may have written `a` and `b`, so only another path can be known to be foreign.
+    minio.put("source/c", b"ours").await;
+    minio.put("copy/c", b"theirs").await;
+    let rules = MirrorRules { keep_foreign: true, ..Default::default() };
+    let job = CopyJob { mode: Mode::Mirror { previous: None, rules }, ..job };
+    assert!(copy(job, bench.context()).await.unwrap().stopped_by.is_some());
+    assert!(minio.location("copy").open().unwrap().stat(&RelativePath::parse("a").unwrap()).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_copy_leaves_no_queue_and_can_be_finished() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let (job, _proxy) = interrupted(&minio, &bench).await;
+    let journal = bench.context().journal;
+    let has_queue = || {
+        let mut files = fs::read_dir(journal.file().parent().unwrap()).unwrap();
+        files.any(|file| file.unwrap().file_name().to_string_lossy().contains("-queue"))
+    };
+    assert!(has_queue());
+    abandon_listings(&journal, &job.id);
+    assert!(!has_queue());
+    let report = copy(job, bench.context()).await.unwrap();
+    assert!(report.is_complete() && report.totals.files == 2, "{report:?}");
 }

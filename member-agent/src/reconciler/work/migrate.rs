@@ -15,7 +15,7 @@ use fluvial_model::reason::Reason;
 use fluvial_model::transfer;
 use fluvial_transfer::backend::limited::{Limit, Limited, Rate};
 use fluvial_transfer::copy::{
-    Mode, Restored, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget,
+    Mode, Restored, abandon_listings, abort_uploads, clear_spool, copy_between, discard, discard_from_shared, forget,
 };
 use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::{
@@ -462,6 +462,10 @@ impl CopyTasks {
             self.clean_target(work, secrets, discards).await?;
         }
         clear_spool(&self.journal, &job);
+        // The agent is not told when the dataset is deleted later, so nothing else would remove these files.
+        if work.updates_mirror() {
+            abandon_listings(&self.journal, &job);
+        }
         Ok(forget(&check_job(work), &self.journal).await?)
     }
 

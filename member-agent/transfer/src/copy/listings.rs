@@ -20,6 +20,17 @@ pub(super) fn remove_listings(journal: &Journal, job: &str) {
     }
 }
 
+/// Removes the files from which a stopped pass would resume its listing, once that pass will not be resumed. Does nothing
+/// while the job is running.
+pub fn abandon_listings(journal: &Journal, job: &str) {
+    let Ok(_idle) = journal.lock(job).try_lock_owned() else { return };
+    remove_listings(journal, job);
+    for which in ["queue", "queue-wal"] {
+        // Only a first pass that copied while it listed has these.
+        let _ = std::fs::remove_file(listing_file(journal, job, which));
+    }
+}
+
 /// Removes the listings of a dry run however it ends, because its job may never run again.
 pub(super) struct RemovedOnDrop {
     pub(super) journal: Journal,

@@ -94,7 +94,10 @@ pub(super) async fn copy(
     }
     let file = listing_file(&ctx.journal, &job.id, "queue");
     let source = source_of(run);
-    let may_resume = source.is_some() && ctx.journal.has_started(&job.id)?;
+    // Others may have written to the target since the interruption. With `keep_foreign`, that must stop the pass before it
+    // writes anything, and only a plan can tell.
+    let keeps_foreign = job.mode.rules().is_some_and(|rules| rules.keep_foreign);
+    let may_resume = source.is_some() && !keeps_foreign && ctx.journal.has_started(&job.id)?;
     let resumed = may_resume.then(|| Queue::resume(&file, &fingerprint(job))).flatten();
     let is_resumed = resumed.is_some();
     if !is_resumed {
