@@ -58,17 +58,26 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     let copies = &state.status.copies;
     let mut faults_first: Vec<&CheckedCopy> = copies.iter().collect();
     faults_first.sort_by_key(|copy| (copy.result == CheckResult::Intact, copy.result == CheckResult::NotChecked));
-    let mut message = faults_first.into_iter().map(describe).collect::<Vec<_>>().join("; ");
+    // After a cutover, programs write to the mirror, so its differences need not be damage, and no repair touches them.
+    let is_changed_source = |copy: &CheckedCopy| {
+        let is_source =
+            |home: &Home| home.uri == copy.uri && home.storage == copy.storage && dataset.has_source_in(home);
+        copy.result == CheckResult::Damaged && homes.iter().any(is_source)
+    };
+    let line =
+        |copy: &CheckedCopy| if is_changed_source(copy) { describe_source(copy, dataset) } else { describe(copy) };
+    let mut message = faults_first.into_iter().map(line).collect::<Vec<_>>().join("; ");
     let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
     message.extend(homes.iter().filter_map(describe_lack).map(|lack| format!("; {lack}")));
     let has = |result| copies.iter().any(|copy| copy.result == result);
     if has(CheckResult::Damaged) {
         message += &format!("; see `fluvial op report {}`", operation.metadata.name);
-        if !repair {
+        let is_damaged = copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
+        if is_damaged && !repair {
             message += ", and run again with --repair";
         }
-        state.fail(Reason::Damaged, &message)
+        state.fail(if is_damaged || !losses.is_empty() { Reason::Damaged } else { Reason::SourceChanged }, &message)
     } else if !losses.is_empty() {
         state.fail(Reason::Damaged, &message)
     } else if has(CheckResult::NotChecked) {
@@ -105,6 +114,16 @@ fn describe_loss(state: &State<'_>, dataset: &Dataset, home: &Home) -> Option<St
         dataset.metadata.name,
         storage = home.storage,
     ))
+}
+
+/// Describes a mirror that has become the dataset's source, and differs from the version that was last seen there.
+fn describe_source(copy: &CheckedCopy, dataset: &Dataset) -> String {
+    let files = copy.report.as_ref().map(|report| format!(" ({})", report.line())).unwrap_or_default();
+    format!(
+        "{} is the dataset's source, which is never overwritten, and has changed since it was last listed{files}: if \
+         your programs have made these changes, `fluvial dataset rescan {}` accepts them",
+        copy.uri, dataset.metadata.name
+    )
 }
 
 pub(super) fn describe(copy: &CheckedCopy) -> String {
