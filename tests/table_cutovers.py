@@ -67,7 +67,7 @@ def undone_commits_never_mix_with_the_sources(fleet: Fleet) -> None:
     warned = [line for line in fleet.run("cutover undone --to new").splitlines() if line.startswith("warning: ")]
     assert len(warned) == 1 and "as of a time" in warned[0], warned
     append("s3://mirror/undone", 101, 102, 103)
-    fleet.run("cutover undone --undo")
+    fleet.run("cutover undone --undo --abandon-changes")
     append("s3://source/undone", 3)
 
     refused(fleet, "sync undone --to new --wait", "2 tables get no files")

@@ -272,7 +272,8 @@ fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mou
     run(api, "sync d --to one --wait", 1, "has been the dataset's source");
 
     fs::rename(&retired, &source).unwrap();
-    run(api, "cutover d --undo", 0, "not copied back");
+    run(api, "cutover d --undo", 1, "1 added, 0 changed, 0 removed");
+    run(api, "cutover d --undo --abandon-changes", 0, "not copied back");
     assert_eq!(api.get("dataset", "d").unwrap()["status"]["files"], 11);
     run(api, "sync d --to one --wait", 0, "11 unchanged");
     assert!(mirror.join("later").exists());

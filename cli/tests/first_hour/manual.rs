@@ -14,6 +14,7 @@ use fluvial_tests::bed::{bed_bin, free_port, repo_root};
 use fluvial_tests::etcd::Etcd;
 use fluvial_tests::issuer::{Issuer, unix_now};
 use fluvial_tests::minio::Minio;
+use fluvial_tests::wait::wait_for;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -298,12 +299,15 @@ fn the_guide_goes_back_from_a_damaged_source() {
     run(damaged_source, &[]);
 }
 
+// Promise: sync/abandoned-changes
 #[test]
 fn the_guide_moves_a_bucket_to_another_server() {
     let (old, new) = (Minio::start(), Minio::start());
     old.create_bucket("photos");
     new.create_bucket("photos-new");
     old.put_object("photos", "2026/cat.jpg", b"cat");
+    old.put_object("photos", "2026/dog.jpg", b"dog");
+    old.put_object("photos", "2026/owl.jpg", b"owl");
     let variables = [
         ("OLD_ENDPOINT", old.endpoint.as_str()),
         ("OLD_KEY", old.access_key.as_str()),
@@ -312,10 +316,28 @@ fn the_guide_moves_a_bucket_to_another_server() {
         ("NEW_KEY", new.access_key.as_str()),
         ("NEW_SECRET", new.secret_key.as_str()),
     ];
-    let check = "fluvial query -o csv 'select uri from sources' | grep s3://photos-new\n";
-    run(commands("docs/guides/move-a-bucket.md") + check, &variables);
-    assert_eq!(new.keys("photos-new"), ["2026/cat.jpg"]);
-    assert_eq!(new.get_object("photos-new", "2026/cat.jpg"), b"cat");
+    // The page shows the dry run last, although a reader who wants it runs it before the copy.
+    let mut script = blocks("docs/guides/move-a-bucket.md");
+    let price = script.pop().unwrap();
+    let way_back = script.pop().unwrap();
+    script.insert(1, price);
+    script.extend([read("cli/tests/first_hour/after-the-switch.sh"), way_back]);
+    let script = script.concat().replace("fluvial up --detach\n", "fluvial up --detach --listen 127.0.0.1:7461\n");
+    // Programs write to the new bucket once the script says that it has switched.
+    let folder = tempfile::tempdir().unwrap();
+    let signal = folder.path().join("switched");
+    let variables = [&variables[..], &[("SWITCHED", signal.to_str().unwrap())]].concat();
+    std::thread::scope(|scope| {
+        let guide = scope.spawn(|| run(script, &variables));
+        wait_for(DEADLINE, "the switch", || if signal.exists() || guide.is_finished() { Ok(()) } else { Err(()) });
+        assert_eq!(new.get_object("photos-new", "2026/cat.jpg"), b"cat");
+        new.put_object("photos-new", "2026/cat.jpg", b"edited");
+        new.put_object("photos-new", "2027/fox.jpg", b"fox");
+        new.delete("photos-new/2026/dog.jpg");
+        fs::remove_file(&signal).unwrap();
+    });
+    assert_eq!(old.keys("photos"), ["2026/cat.jpg", "2026/owl.jpg", "2027/fox.jpg"]);
+    assert_eq!(old.get_object("photos", "2026/cat.jpg"), b"edited");
 }
 
 #[test]

@@ -239,6 +239,8 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             times: copied.times,
             listed_as: copied.listed_root.map(|root| root.to_string()),
             has_rewrites: copied.has_rewrites,
+            version_changes: None,
+            has_empty_sources: false,
             foreign: copied.foreign.clone(),
             different: copied.different.clone(),
             iceberg_tables: copied.iceberg_tables.clone(),

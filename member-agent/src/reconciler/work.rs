@@ -33,6 +33,7 @@ mod reads;
 mod relay;
 mod replacements;
 mod scan;
+mod selection;
 mod sources;
 mod stall;
 mod tables;
@@ -279,7 +280,11 @@ impl Dispatcher {
             Work::Migrate(migrate) => {
                 let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, &secrets, cancel));
                 let pass = Box::pin(self.copies.while_claim_is_free(migrate, pass));
-                Box::pin(self.copies.with_tables(pass, migrate, &secrets, cancel)).await
+                let mut ended = Box::pin(self.copies.with_tables(pass, migrate, &secrets, cancel)).await;
+                if let Ok(report) = &mut ended {
+                    Box::pin(self.copies.note_empty_sources(report, migrate, &secrets)).await;
+                }
+                ended
             }
             Work::Remove(remove) => self.copies.remove(remove, &secrets, cancel).await,
             Work::Keep(keep) => Box::pin(self.copies.maintain_area(keep, &secrets)).await,

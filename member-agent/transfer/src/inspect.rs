@@ -8,3 +8,4 @@ pub mod entries;
 pub mod health;
 pub mod inventory;
 mod raw_changes;
+pub mod versions;

@@ -111,6 +111,12 @@ impl Changes {
         self.removed.saturating_sub(self.vacuumed)
     }
 
+    /// The number of files that the source has.
+    #[must_use]
+    pub const fn at_source(&self) -> u64 {
+        self.added + self.changed + self.renamed + self.compared + self.unchanged
+    }
+
     /// Whether no file is written or removed.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

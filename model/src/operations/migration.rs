@@ -21,6 +21,7 @@ use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 
+mod abandoned;
 mod accounts;
 mod buckets;
 mod cheapest;
@@ -47,6 +48,7 @@ mod readers;
 mod relocation;
 mod rules;
 mod running;
+mod selection;
 mod source_lost;
 mod space;
 mod start;
@@ -186,11 +188,21 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))
         }
         _ if private_stores::record(state, cluster, &work, &report) => fail_over(state, &work, &report),
-        _ if state.action.reads_old_sources() => old_sources::ended(state, &report),
+        _ if state.action.reads_old_sources() => match old_sources::ended(state, &report) {
+            Next::Continue if matches!(state.action, MigrateAction::UndoCutover(_)) => {
+                abandoned::ended(state, &work, &report)
+            }
+            next => next,
+        },
         Task::Check if work.imports_kept() => import::ended(state, &work, &report),
         Task::Check => check::ended(state, &work, &report),
         _ if outage::fails_over(state, &work, &report) => fail_over(state, &work, &report),
         Task::Mirror { .. } if mirror::falls_back(state, &work, &report) => Next::Continue,
+        _ if work.is_dry_run()
+            && let Some((reason, why)) = selection::refusal(state, &work, &report) =>
+        {
+            follow::end_pass(state, OperationPhase::Failed, reason, &why)
+        }
         _ if work.is_dry_run() => start::estimated(state, &report),
         Task::Create | Task::Continue => home::ended(state, cluster, &work, &report),
         Task::Mirror { .. } if work.target.uri.is_claim() => volume::ended(state, cluster, &work, &report),

@@ -213,6 +213,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         probes: _,
         describes_buckets: _,
         samples: _,
+        compared_versions: _,
         copies_while_listing: _,
         without_lost: _,
     } = pass;

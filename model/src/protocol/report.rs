@@ -295,6 +295,12 @@ pub struct PassResult {
     pub times: Option<PassTimes>,
     /// The root that a scan of the same files would find. The blocks of that manifest are not stored.
     pub listed_as: Option<String>,
+    /// The counts and the names of the files in which the pass's `compared_versions` differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version_changes: Option<Box<(Changes, Summary)>>,
+    /// The pass has selected no file, and the sources have none without their filters either.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_empty_sources: bool,
     /// A file of a mirror got other contents of the same size and time.
     pub has_rewrites: bool,
     /// The first few paths of other people's files at the target.

@@ -184,7 +184,8 @@ class Undo(OnDataset):
     def run(self, world: World) -> Result:
         dataset = self.subject(world)
         require(dataset.cutover)
-        result = world.operation("cutover", self.dataset, "--undo", harmless=not world.is_followed(self.dataset))
+        flags = ["--undo", "--abandon-changes"]
+        result = world.operation("cutover", self.dataset, *flags, harmless=not world.is_followed(self.dataset))
         if not _cutover_in(world, self.dataset):
             dataset.cutover, dataset.foreign = None, set()
             # Followers were up to date with the other source.

@@ -40,7 +40,8 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     fs::rename(retired.join("9"), source.join("9")).unwrap();
     run(api, "cutover d --undo", 1, "use --max-delete 9");
     assert_eq!((&status(api)["cutover"], states(api)), (&before["cutover"], vec!["one mirror Ready".into()]));
-    run(api, "cutover d --undo --max-delete 9", 0, "reads from the sources in its spec again");
+    run(api, "cutover d --undo --max-delete 9", 1, "0 added, 1 changed, 0 removed");
+    run(api, "cutover d --undo --max-delete 9 --abandon-changes", 0, "reads from the sources in its spec again");
     assert_eq!(status(api)["files"], 1);
 }
 
@@ -64,7 +65,7 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     (0..101).for_each(|n| write(&format!("new-{n}")));
     run(api, "dataset rescan d", 0, "112 files");
 
-    run(api, "cutover d --undo", 0, "");
+    run(api, "cutover d --undo --abandon-changes", 0, "");
     run(api, "sync d --to one --wait", 0, "10 unchanged");
     run(api, "cutover d --to one --name again", 0, "is in the dataset again");
     assert_eq!(status(api)["files"], 112);

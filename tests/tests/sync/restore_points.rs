@@ -92,8 +92,8 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
 
     fs::write(folder.join("one/d/new"), "written since").unwrap();
     follow(api);
-    run(api, "cutover d --undo --max-delete 20 --dry-run", 0, "is kept with the tag before-undo-");
-    run(api, "cutover d --undo --max-delete 20", 0, "stays, and no rule removes it");
+    run(api, "cutover d --undo --abandon-changes --max-delete 20 --dry-run", 0, "is kept with the tag before-undo-");
+    run(api, "cutover d --undo --abandon-changes --max-delete 20", 0, "stays, and no rule removes it");
     assert_eq!(column(api, "select count(*) from versions where tags like '%before-undo%'"), ["1"]);
 
     run(api, "protect d --copies 1 --keep 0 --dry-run", 0, "the rule gives up");

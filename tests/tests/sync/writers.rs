@@ -58,7 +58,7 @@ fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
     written += &write_during(api, "cutover set --to cloud", &at("log"));
     assert!(minio.get_object("data", "set/log") == written.as_bytes());
 
-    run(api, "cutover set --undo", 0, "not copied back");
+    run(api, "cutover set --undo --abandon-changes", 0, "not copied back");
     append(&at("back"), "back");
     assert!(up.folder().join("home/back").exists());
     mounted.end(api);

@@ -34,10 +34,13 @@ pub struct Cutover {
     /// The directory in the Storage, as for `sync`.
     #[arg(long, value_name = "DIR", requires = "to")]
     path: Option<String>,
-    /// Read from the original sources again. Fails if they cannot be listed, are empty, or have lost more files than
-    /// --max-delete allows.
+    /// Read from the original sources again. Fails if they cannot be listed, are empty, have lost more files than
+    /// --max-delete allows, or lack changes that were made since the cutover.
     #[arg(long)]
     undo: bool,
+    /// With --undo: go back without the changes that were made since the cutover. They stay in the copy.
+    #[arg(long, requires = "undo")]
+    abandon_changes: bool,
     /// Read every file at both ends in the first pass, and compare the objects' metadata and tags. This finds changes that
     /// sizes, times and ETags do not show.
     #[arg(long, conflicts_with = "undo")]
@@ -72,6 +75,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         place,
         path,
         undo,
+        abandon_changes,
         read_source,
         allow_left_out,
         relocate_tables,
@@ -83,6 +87,7 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
     } = arguments;
     let spec_of = |dataset: &str, to: Option<&str>| DataMigrateSpec {
         undo,
+        abandon_changes,
         source_lost,
         read_source,
         allow_left_out,

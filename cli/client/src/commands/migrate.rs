@@ -295,7 +295,8 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
     let timeout = start.timeout.or(request.spec.restore_archived.map(|_| RESTORE_TIMEOUT));
     let start = &operation::StartArgs { timeout, ..start.clone() };
     let outcome = operation::report_created(client, (&DataMigrate::INFO, namespace, name), stored, start).await;
-    if request.spec.mode == MigrateMode::Verify && start.wait && start.output == output::Form::Table {
+    let names_files = request.spec.mode == MigrateMode::Verify || (request.spec.undo && outcome.is_err());
+    if names_files && start.wait && start.output == output::Form::Table {
         return outcome.and(report::print_lines(client, path, |reason| reason != "Foreign").await);
     }
     if request.spec.relocate_tables && start.wait && start.output == output::Form::Table {

@@ -1,9 +1,12 @@
 //! After a cutover, compares the dataset's former sources with what was copied from them, to find later changes.
 
+use fluvial_model::file_report::Summary;
 use fluvial_model::kinds::Progress;
 use fluvial_model::protocol::desired::{Comparison, MigrateWork};
 use fluvial_model::protocol::report::{MigratePhase, MigrateReport, PassResult, Report};
+use fluvial_model::transfer::Changes;
 use fluvial_transfer::inspect::compare::{Baseline, compare_sources};
+use fluvial_transfer::inspect::versions::compare_versions;
 
 use super::super::report::WorkError;
 use super::tasks::CopyTasks;
@@ -27,10 +30,20 @@ impl CopyTasks {
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
+        // An undo must work without these counts, as when a manifest is gone. The hub then goes by the roots.
+        let version_changes = Box::pin(self.version_changes(work)).await.ok().flatten();
         Ok(Report::Migrate(MigrateReport {
             pass: work.pass_number(),
-            result: Some(Box::new(PassResult { changes, files, ..PassResult::default() })),
+            result: Some(Box::new(PassResult { changes, files, version_changes, ..PassResult::default() })),
             ..MigrateReport::unfinished(MigratePhase::Done, Progress::default(), None)
         }))
+    }
+
+    async fn version_changes(&self, work: &MigrateWork) -> Result<Option<Box<(Changes, Summary)>>, WorkError> {
+        let Some(roots) = work.pass.as_ref().and_then(|pass| pass.compared_versions.as_ref()) else { return Ok(None) };
+        let roots = self.core.pulled_all(roots, false).await?;
+        let (changes, files) = compare_versions(roots[0], roots[1], &self.core.blocks).await?;
+        blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
+        Ok(Some(Box::new((changes, files))))
     }
 }

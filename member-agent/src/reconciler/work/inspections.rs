@@ -153,7 +153,9 @@ impl Inspections {
             Work::Serve(serve) => Box::pin(copies.serve(ID, 0, serve, secrets)).await,
             Work::Migrate(pass) if pass.is_dry_run() && !pass.target.uri.is_claim() => {
                 Box::pin(copies.probe_ends(ID, pass, secrets)).await?;
-                Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop)).await
+                let mut report = Box::pin(copies.migrate_with_restores(ID, 0, pass, secrets, stop)).await?;
+                Box::pin(copies.note_empty_sources(&mut report, pass, secrets)).await;
+                Ok(report)
             }
             _ => Err(WorkError::Problem(problem(Reason::Invalid, "this work has no dry run that stores nothing"))),
         }

@@ -82,6 +82,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         spare_bytes: _,
         imports_kept: _,
         comparison: _,
+        compared_versions: _,
         describes_buckets: _,
         relocation: _,
         bytes_per_second: _,

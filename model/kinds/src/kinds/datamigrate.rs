@@ -99,7 +99,7 @@ impl MigrateVerify {
 /// `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
 /// `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
 /// `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-/// `noDelete`, `bytesPerSecond`, `through`, `keepLocks`.
+/// `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 #[schemars(extend("required" = ["from", "to"]))]
@@ -173,6 +173,9 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: read from the sources in the dataset's spec again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
+    /// With `undo`: go back although the old sources lack changes that were made since the cutover.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub abandon_changes: bool,
     /// With mode `cutover`: the source is gone, so verify a copy and make it the source without syncing. Without
     /// `to.storage`, the copy with the latest version is used. With `version`, the copy first goes back to that
     /// version, even if the source still answers.
@@ -475,7 +478,7 @@ impl Resource for DataMigrate {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
                     old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
-                    storage_class, server_side, through, keep_locks, keep_owners, no_delete, bytes_per_second;
+                    storage_class, server_side, through, keep_locks, keep_owners, no_delete, bytes_per_second, abandon_changes;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,

@@ -12,9 +12,7 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{
-    buckets, follow, going_back, location, mirror, old_sources, protection, readers, relocation, rules, start,
-};
+use super::{abandoned, buckets, follow, going_back, location, mirror, protection, readers, relocation, rules, start};
 use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
@@ -35,8 +33,6 @@ use crate::uri::Uri;
 const QUIET_PERIOD: SignedDuration = SignedDuration::from_secs(QUIET_SECONDS.cast_signed());
 /// How long a small source may keep changing after the first pass. A large one gets the time of three listings.
 const DEFAULT_DEADLINE_SECONDS: u32 = 30;
-const NOT_COPIED_BACK: &str = "; changes made in the copy since the cutover were not copied back: the next sync overwrites the \
-                               files that both have, and new files stay there for the next cutover";
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
@@ -175,9 +171,7 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     let was_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
-    let is_equal = was_equal
-        && state.known.root == state.status.root
-        && result.files.count(FileReason::Vanished) == 0;
+    let is_equal = was_equal && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
     let done = start::describe(&result.changes);
     if !state.action.cutover().allow_left_out
         && let Some(why) = left_out(state, work, &result)
@@ -404,7 +398,8 @@ pub(super) fn await_scan(state: &mut State<'_>) -> Next {
     state.finish(OperationPhase::Complete, Reason::CutOver, &message)
 }
 
-/// Undoes a cutover: checks the sources in the dataset's spec, switches back to them, and waits for their scan.
+/// Undoes a cutover: checks the sources in the dataset's spec and what they lack, switches back to them, and waits for
+/// their scan.
 pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let inputs = state.inputs;
     if let Some(cutover) = dataset.cutover() {
@@ -413,21 +408,23 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         if let Err(next) = check_mounts(state, dataset, &status) {
             return next;
         }
-        if state.status.passes.ended == 0 {
-            return old_sources::begin(state, dataset);
+        if let Err(next) = abandoned::count(state, dataset, cutover) {
+            return next;
         }
         let kept = keep_written_version(state, &mut status, cutover);
         if inputs.operation.spec.common.dry_run {
-            let message = format!(
-                "planned only: the dataset would read from the sources in its spec again{NOT_COPIED_BACK}{kept}"
-            );
+            let lost = &state.status.passes.remark;
+            let message =
+                format!("planned only: the dataset would read from the sources in its spec again{lost}{kept}");
             return state.finish(OperationPhase::Complete, Reason::DryRun, &message);
         }
         start_deadline(state);
         if let Err(next) = hold_writers(state, dataset) {
             return next;
         }
-        state.status.passes.remark = kept;
+        state.status.passes.remark += &kept;
+        // That scan has listed the source that the dataset now leaves.
+        state.status.operation.scan = None;
         let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers) || state.known.scan.has_pending_change();
         state.known = status;
         // The mirror's files may have changed while it was the source. If so, the next sync must compare them.
@@ -444,7 +441,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state.wait(why);
     }
     let (remarks, kept) = (state.remarks(true), &state.status.passes.remark);
-    let message = format!("the dataset reads from the sources in its spec again{remarks}{NOT_COPIED_BACK}{kept}");
+    let message = format!("the dataset reads from the sources in its spec again{remarks}{kept}");
     state.finish(OperationPhase::Complete, Reason::Undone, &message)
 }
 

@@ -386,6 +386,7 @@ impl Round<'_> {
             repair: false,
             keep_locks: false,
             undo: false,
+            abandon_changes: false,
             source_lost: false,
             allow_left_out: false,
             relocate_tables: false,

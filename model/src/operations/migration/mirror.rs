@@ -6,7 +6,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure};
 use super::running::interrupt_mirror;
 use super::start::{self, Request};
-use super::{accounts, buckets, cheapest, follow, location, location_sync, preconditions, protection, rules};
+use super::{accounts, buckets, cheapest, follow, location, location_sync, preconditions, protection, rules, selection};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::operation::RequestedScan;
@@ -278,6 +278,7 @@ pub(super) fn ended(
     // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
     // copy.
     let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());
+    let unselected = selection::refusal(state, work, report).filter(|_| is_complete);
     done += note_attributes(state, work, report);
     protection::ended(state, work, report);
     let version = report.version.as_ref().map(|version| match state.home_of(work) {
@@ -287,6 +288,9 @@ pub(super) fn ended(
     let Some(home) = state.home_of(work) else {
         return Err((Reason::StorageNotFound, "the dataset or the Storage was deleted meanwhile".to_owned()));
     };
+    if let Some(refusal) = unselected {
+        return Err(refusal);
+    }
     match &version {
         // In a first pass there is nothing to delete, so the limit on deletions cannot detect an unmounted source
         // volume.

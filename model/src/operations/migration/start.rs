@@ -384,6 +384,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         spare_bytes: spare_bytes(state, request),
         imports_kept: false,
         comparison: None,
+        compared_versions: None,
         restore: if is_check { None } else { operation.spec.restore_archived },
         describes_buckets: (operation.spec.common.dry_run || warns_of_locks) && reads_own_sources,
         samples: false,

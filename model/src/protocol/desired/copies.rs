@@ -200,6 +200,9 @@ pub struct Pass {
     pub imports_kept: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Comparison>,
+    /// With `comparison`: also count the changes from the first of these roots to the second. Older agents do not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compared_versions: Option<[String; 2]>,
     /// Restore archived objects, and go on until they are copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreTier>,

@@ -66,6 +66,7 @@ pub struct CutoverOptions<'a> {
     pub deadline_seconds: Option<u32>,
     pub allow_left_out: bool,
     pub relocate_tables: bool,
+    pub abandon_changes: bool,
     pub read_source: bool,
 }
 
@@ -146,6 +147,7 @@ impl DataMigrateSpec {
             deadline_seconds: self.deadline_seconds,
             allow_left_out: self.allow_left_out,
             relocate_tables: self.relocate_tables,
+            abandon_changes: self.abandon_changes,
             read_source: self.read_source,
         };
         match self.mode {
@@ -184,6 +186,7 @@ impl DataMigrateSpec {
             ("repair", self.repair, verify),
             ("oldSource", self.old_source, verify),
             ("undo", self.undo, cutover),
+            ("abandonChanges", self.abandon_changes, cutover),
             ("sourceLost", self.source_lost, cutover),
             ("allowLeftOut", self.allow_left_out && !self.old_source, cutover),
             ("relocateTables", self.relocate_tables, cutover),
@@ -233,7 +236,7 @@ mod tests {
             "follow": {}, "allowStale": true, "noDelete": true, "maxReplace": 1, "repair": true, "oldSource": true,
             "undo": true, "sourceLost": true, "allowLeftOut": true, "relocateTables": true, "deadlineSeconds": 1,
             "allowEmpty": true, "keepForeign": true, "deleteBefore": true, "deleteForeign": true, "serverSide": true,
-            "keepLocks": true, "through": "a",
+            "keepLocks": true, "through": "a", "abandonChanges": true,
         });
         for mode in ["copy", "move", "sync", "verify", "cutover"] {
             let plain = spec(json!({ "mode": mode }));

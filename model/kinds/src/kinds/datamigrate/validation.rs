@@ -146,6 +146,9 @@ impl DataMigrate {
                 "must not be set with follow, through, allowStale, undo, sourceLost, a version or several targets";
             errors.push(&at.key("keepLocks"), why);
         }
+        if spec.abandon_changes && !spec.undo {
+            errors.push(&at.key("abandonChanges"), "must not be set without undo");
+        }
         if spec.relocate_tables && spec.undo {
             errors.push(&at.key("relocateTables"), "must not be set with undo");
         }

@@ -355,6 +355,8 @@ fn an_undo_needs_neither_the_storage_nor_a_new_agent() {
         let features = &mut run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features;
         features.retain(|feature| is_new || feature != crate::protocol::features::SOURCE_COMPARISON);
         run.step(None);
+        run.answer_scan("True");
+        run.step(None);
         assert!(run.work().is_dry_run() && run.known().cutover.is_some());
         assert_eq!(Work::Migrate(run.work().clone()).endpoints().count(), if is_new { 1 } else { 2 });
         run.step(Some(passed("", Changes { added: 2, ..Changes::default() })));
@@ -375,6 +377,8 @@ fn an_undo_keeps_looking_at_the_old_source_if_the_mirror_has_its_uri_on_another_
     }
     let operation = &mut run.world.operation;
     (operation.status, operation.spec.undo, operation.spec.to.storage) = (None, true, None);
+    run.step(None);
+    run.answer_scan("True");
     for _ in 0..2 {
         run.step(None);
         assert_eq!(

@@ -199,6 +199,7 @@ class AsyncSteps(ABC):
         through: str | None = None,
         keep_locks: bool = False,
         undo: bool = False,
+        abandon_changes: bool = False,
         source_lost: bool = False,
         read_source: bool = False,
         allow_left_out: bool = False,
@@ -225,6 +226,7 @@ class AsyncSteps(ABC):
             through: As for `sync`.
             keep_locks: As for `sync`.
             undo: Read from the original sources again, unless they are gone or lack more than `max_delete` files.
+            abandon_changes: With `undo`: go back although the original sources lack changes made since the cutover.
             source_lost: The source is gone: verify a copy and make it the source as it is. Without `to`, that is
                 the copy with the latest version.
             read_source: Read every file at both ends in the first pass, and compare the objects' metadata and tags.
@@ -244,6 +246,7 @@ class AsyncSteps(ABC):
         )
         spec |= _enabled(readSource=read_source, allowLeftOut=allow_left_out, sourceLost=source_lost)
         spec |= compact(verify=verify, parallelism=parallelism, maxCost=max_cost, through=through)
+        spec |= _enabled(abandonChanges=abandon_changes)
         spec |= _enabled(relocateTables=relocate_tables, serverSide=server_side, keepLocks=keep_locks)
         spec |= _classes(storage_class, restore_archived)
         return self._migration("cutover", {"to": _in_storage(to, path), "undo": undo, **spec}, options)

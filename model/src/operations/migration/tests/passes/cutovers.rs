@@ -1,8 +1,10 @@
 //! When a cutover switches the source, when it gives up, and when it does not begin.
 
 use super::*;
+use crate::copies::versions::{self, Found};
+use crate::file_report::Summary;
 use crate::kinds::dataset::EngineStatus;
-use crate::kinds::dataset::history::Rollback;
+use crate::kinds::dataset::history::{Cause, Rollback};
 
 fn changed_one_file() -> MigrateReport {
     passed("full", Changes { changed: 1, ..Changes::default() })
@@ -58,4 +60,58 @@ fn a_cutover_waits_for_the_end_of_a_rollback() {
     let (phase, message) = run.step(None);
     assert!(phase == OperationPhase::Pending && message.contains("rollback to version 1"), "{message}");
     assert_eq!(run.assigned, None);
+}
+
+// Promise: sync/abandoned-changes
+#[test]
+fn an_undo_needs_consent_to_abandon_changes() {
+    let two = Changes { added: 1, removed: 1, ..Changes::default() };
+    for (counted, has_consent, is_undone, text) in [
+        (Some(two), false, false, "1 added, 0 changed, 1 removed"),
+        (Some(two), true, true, "1 added, 0 changed, 1 removed"),
+        // Only modes or directories differ.
+        (Some(Changes::default()), false, true, ""),
+        // An older agent does not count.
+        (None, false, false, "--abandon-changes"),
+    ] {
+        let (mut run, _) = cut_over(&PassResult::default(), false);
+        let operation = &mut run.world.operation;
+        operation.status = None;
+        operation.spec.to.storage = None;
+        operation.spec.undo = true;
+        operation.spec.abandon_changes = has_consent;
+        assert!(run.step(None).1.contains("has listed the dataset's sources"));
+        let manifest = &done("written since").version.unwrap();
+        let found = Found { manifest, listed_as: None, cause: Cause::Scan, time: NOW };
+        versions::make_current(run.known(), &found);
+        run.answer_scan("True");
+        run.step(None);
+        let mut report = passed("", Changes { added: 2, ..Changes::default() });
+        report.result.as_mut().unwrap().version_changes =
+            counted.map(|changes| Box::new((changes, Summary::default())));
+        let mut message = run.step(Some(report)).1;
+        assert_eq!(run.known().cutover.is_none(), is_undone, "{message}");
+        if is_undone {
+            run.answer_scan("True");
+            message = run.step(None).1;
+        }
+        assert!(message.contains(text), "{message}");
+    }
+}
+
+// Promise: sync/empty-selection
+#[test]
+fn a_filter_that_selects_nothing_fails_unless_the_source_is_empty_or_that_is_allowed() {
+    for (has_empty_sources, allow_empty, fails) in [(false, false, true), (true, false, false), (false, true, false)] {
+        let mut run = Run::new(MigrateMode::Sync);
+        run.world.dataset.spec.mounts[0].include = vec!["*.none".into()];
+        run.world.operation.spec.allow_empty = allow_empty;
+        run.known().files = 0;
+        run.step(None);
+        let mut report = passed("empty", Changes::default());
+        report.version.as_mut().unwrap().totals.files = 0;
+        report.result.as_mut().unwrap().has_empty_sources = has_empty_sources;
+        let (phase, message) = run.step(Some(report));
+        assert_eq!(phase == OperationPhase::Failed, fails, "{message}");
+    }
 }

@@ -1,0 +1,47 @@
+//! Tells a source that has no files from one whose filter selects none of them.
+
+use fluvial_model::claim::DIRECTORY;
+use fluvial_model::protocol::desired::{MigrateWork, Task};
+use fluvial_model::protocol::report::{MigrateReport, Report};
+use fluvial_transfer::backend::{Detail, Found};
+use tokio::sync::mpsc;
+
+use super::tasks::CopyTasks;
+use crate::state::ledger::Secrets;
+
+impl CopyTasks {
+    /// If a pass over filtered sources has found no file, adds to its report whether they have none without the filter
+    /// either.
+    pub(super) async fn note_empty_sources(&self, report: &mut Report, work: &MigrateWork, secrets: &Secrets) {
+        let Report::Migrate(MigrateReport { version, result: Some(result), .. }) = report else { return };
+        let has_files = version.as_ref().map_or(result.changes.at_source(), |version| version.totals.files) > 0;
+        let is_filtered = work.sources.iter().any(|source| !source.filter.is_empty());
+        // A relay serves the sources only with their filters.
+        if has_files || !is_filtered || work.relay.is_some() || !matches!(work.task(), Task::Mirror { .. }) {
+            return;
+        }
+        let mut unfiltered = Box::new(work.clone());
+        for source in &mut unfiltered.sources {
+            source.filter.include.clear();
+            source.filter.exclude = vec![format!("{DIRECTORY}/")];
+        }
+        let Ok((_, sources)) = self.sources(&unfiltered, secrets) else { return };
+        for source in sources {
+            let (sender, mut receiver) = mpsc::channel::<Found>(1);
+            // The listing stops when the receiver is dropped.
+            let any_file = async move {
+                while let Some(found) = receiver.recv().await {
+                    if !found.entry.is_directory() {
+                        return true;
+                    }
+                }
+                false
+            };
+            let (listed, has_file) = tokio::join!(source.backend.list(Detail::Tags, sender), any_file);
+            if has_file || listed.is_err() {
+                return;
+            }
+        }
+        result.has_empty_sources = true;
+    }
+}

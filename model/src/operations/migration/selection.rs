@@ -1,0 +1,28 @@
+//! ③ Fails a sync or a cutover whose filter selects no file. Such a filter is a mistake far more often than not, and an
+//! empty copy must not count as up to date.
+
+use super::context::State;
+use crate::locations::has_given_patterns;
+use crate::protocol::desired::{Follows, MigrateWork, Task};
+use crate::protocol::report::MigrateReport;
+use crate::reason::Reason;
+
+/// The failure of a pass, or of its estimate, that has listed the sources and selected none of their files.
+pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<(Reason, String)> {
+    let result = report.result.as_deref()?;
+    let files = match &report.version {
+        Some(version) => version.totals.files,
+        // An estimate for a few changed paths does not count the others.
+        None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,
+        None => result.changes.at_source(),
+    };
+    let selects_nothing = files == 0
+        && !result.has_empty_sources
+        && result.files.failed == 0
+        && work.root.is_none()
+        && matches!(work.task(), Task::Mirror { .. })
+        && state.inputs.dataset?.spec.mounts.iter().any(has_given_patterns);
+    let message = "the filter selects none of the source's files; correct --include and --exclude, or if that is \
+                   intended, sync with --allow-empty";
+    (selects_nothing && !state.action.mirror().allow_empty).then(|| (Reason::SourceEmpty, message.to_owned()))
+}
