@@ -13,6 +13,7 @@
 pub mod access;
 mod conflicts;
 mod context;
+mod filter;
 mod notes;
 mod other_work;
 mod paths;
@@ -26,6 +27,7 @@ mod target;
 pub use fluvial_kinds::locations::*;
 
 pub use self::context::{Argument, Handover, Inputs, Known, Location, Plan, PlannedSecret, Refusal, Resolved};
+pub use self::filter::settle_filter;
 pub use self::notes::require_usable;
 pub use self::paths::first_name;
 pub use self::planning::{complete_end, hand_over, needs_probe, operation, plan, running_twin, storage_references};

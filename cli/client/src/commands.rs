@@ -12,6 +12,7 @@ pub(crate) mod delete;
 pub(crate) mod describe;
 pub(crate) mod doctor;
 pub(crate) mod edit;
+mod filters;
 mod fleet_keys;
 pub(crate) mod flow;
 pub(crate) mod get;

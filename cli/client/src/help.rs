@@ -118,7 +118,7 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
     }
     if error.get(ContextKind::InvalidSubcommand).is_none() {
         if error.kind() == ErrorKind::UnknownArgument
-            && let Some(tip) = meant_argument(parent, &word)
+            && let Some(tip) = meant_argument(parent, &word, words)
         {
             error.remove(ContextKind::SuggestedArg);
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
@@ -146,9 +146,15 @@ pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
 }
 
 /// The tip for an argument that a command does not have.
-fn meant_argument(command: &Command, word: &str) -> Option<String> {
+fn meant_argument(command: &Command, word: &str, words: &[OsString]) -> Option<String> {
     let has = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
     let Some(given) = word.strip_prefix("--") else {
+        // If the target is known, or another word follows, this word is a second source. It must not be overwritten.
+        let has_target = words.iter().any(|other| other == "--to" || other.as_encoded_bytes().starts_with(b"--to="));
+        let mut following = words.iter().skip_while(|other| *other != word).skip(1);
+        if has_target || following.next().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-")) {
+            return (command.get_name() == "sync" && !word.starts_with('-')).then(|| guesses::ONE_SOURCE.to_owned());
+        }
         return (has("to") && !word.starts_with('-')).then(|| format!("a target comes after --to: try '--to {word}'"));
     };
     let is_meant = |(words, long, _): &&(&str, &str, &str)| words.split(' ').any(|it| it == given) && has(long);

@@ -45,7 +45,7 @@ fails '1 equal, 2 different, 1 missing' fluvial verify ./a ./b
 grep 'Missing .*deep/2' said
 test "$(fluvial verify ./a ./b >said 2>&1 || echo $?)" = 1
 fails '2 different' fluvial verify ./b s3://archive/a
-says '1 equal' fluvial verify ./a ./b --exclude '*' --include empty
+says '1 equal' fluvial verify ./a ./b --exclude '*' --include '*/empty'
 fails absent fluvial verify ./a ./absent
 printf cat >kitten
 says '1 equal' fluvial verify ./kitten s3://raw/photos/cat.jpg

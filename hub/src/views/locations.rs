@@ -113,7 +113,7 @@ async fn read(state: &ViewsState, command: &Command) -> Result<LocationAnswer, A
     for location in &found {
         locations::require_usable(request, location).map_err(|refusal| refused(refusal.message))?;
     }
-    let mut answer = LocationAnswer::default();
+    let mut answer = LocationAnswer { warnings: command.warnings.clone(), ..LocationAnswer::default() };
     match found[..] {
         [only] if !request.compare => {
             Box::pin(list::page(state, &only.cluster, caller, &only.end, request, &mut answer)).await?
@@ -141,7 +141,7 @@ async fn carry_out(
         datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
         storages: locations::storage_references(plan),
         notes: plan.notes.clone(),
-        warnings: plan.warnings.clone(),
+        warnings: [&command.warnings[..], &plan.warnings].concat(),
         ..LocationAnswer::default()
     };
     let operation = command.operation.clone().map(|operation| locations::operation(&inputs, plan, operation));

@@ -17,6 +17,7 @@ pub mod default_roles;
 pub mod dialect;
 pub mod display;
 pub mod field;
+pub mod filter_flags;
 pub mod grants;
 pub mod keys;
 pub mod kinds;

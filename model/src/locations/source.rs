@@ -1,5 +1,6 @@
 //! Chooses, changes or registers the dataset for a source location.
 
+use fluvial_kinds::filter_flags::ONLY_FILES;
 use fluvial_kinds::locations::{LocationRequest, REGISTERED};
 
 use super::access::is_identity_option;
@@ -57,7 +58,13 @@ fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 }
 
 fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
-    filter_of(dataset) == asked_filter(inputs.request) || keeps_filter(inputs, dataset)
+    let stored = filter_of(dataset);
+    let mut asked = asked_filter(inputs.request);
+    // Earlier releases stored the same flags without this pattern, and repeating their followers and rules must work.
+    if stored != asked && other_work::reads(inputs, dataset) {
+        asked.include.pop_if(|pattern| pattern == ONLY_FILES);
+    }
+    stored == asked || keeps_filter(inputs, dataset)
 }
 
 /// The dataset that would be registered for a location.

@@ -17,6 +17,7 @@ use kube::Client;
 use secrecy::ExposeSecret as _;
 use serde_json::json;
 
+pub(crate) use super::filters::FilterArgs;
 use super::options::{Options, SplitOptions};
 use crate::location::{self, is_location};
 use crate::{lines, objects, output};
@@ -54,32 +55,6 @@ impl AccessArgs {
             ensure!(other.is_none_or(|other| other == value), "{flag} contradicts --option {option}: give only one");
         }
         Ok(options)
-    }
-}
-
-/// Which files of a folder or URI a command takes.
-#[derive(Debug, Default, Args)]
-pub(crate) struct FilterArgs {
-    /// Leave out what matches this pattern, written as in .gitignore. May be repeated, and goes before --include.
-    #[arg(long, value_name = "PATTERN")]
-    exclude: Vec<String>,
-    /// Take only what matches this pattern. May be repeated.
-    #[arg(long, value_name = "PATTERN")]
-    include: Vec<String>,
-    /// Take what symbolic links point to, instead of the links.
-    #[arg(short = 'L', long, aliases = ["copy-links", "follow-symlinks"])]
-    follow_links: bool,
-}
-
-impl FilterArgs {
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.exclude.is_empty() && self.include.is_empty() && !self.follow_links
-    }
-
-    pub(crate) fn apply(&self, request: &mut LocationRequest) {
-        request.exclude.clone_from(&self.exclude);
-        request.include.clone_from(&self.include);
-        request.follow_links = self.follow_links;
     }
 }
 

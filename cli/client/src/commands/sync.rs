@@ -21,7 +21,7 @@ use crate::location::is_location;
 /// The headings of `sync --help`, with their options. The first has those of everyday use.
 const HEADINGS: [(&str, &str); 6] = [
     ("Options", "to dry_run no_delete follow wait path cluster keep_owners namespace"),
-    ("Which files of a folder or URI", "exclude include follow_links"),
+    ("Which files of a folder or URI", "exclude include exclude_from include_from follow_links"),
     ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
     ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (

@@ -9,6 +9,8 @@ use fluvial_kinds::uri::redacted;
 use super::vocabulary::{INCLUDE_AFTER_EXCLUDE, Meaning, NO_REMOTES, SWITCHES, VALUED, VERBS};
 use crate::location::is_location;
 
+pub(super) const ONE_SOURCE: &str = "a sync has one source: run 'fluvial sync SOURCE --to TARGET --no-delete' for each";
+
 /// The tips for the words after the program's name. Empty if they are no command on folders or URIs.
 pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let is_prefix = |word: &&&str| matches!(**word, "rclone" | "aws" | "s3" | "dataset");
@@ -37,7 +39,8 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
         return Vec::new();
     }
     let has_option = |name: &str| guess.options.iter().any(|option| option.starts_with(name));
-    if prefix.contains(&"s3") && has_option("--include ") && has_option("--exclude ") {
+    if prefix.contains(&"s3") && has_option("--include ") && has_option("--exclude ") && !has_option("--exclude \"*\"")
+    {
         guess.obstacles.push(INCLUDE_AFTER_EXCLUDE.to_owned());
     }
     if !guess.obstacles.is_empty() {
@@ -45,13 +48,14 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     }
     let lacks_to = is_sync && guess.operands.len() == 2 && guess.targets.is_empty();
     let has_remote = guess.operands.iter().chain(&guess.targets).any(|operand| remote_path(operand).is_some());
+    if is_sync && !guess.has_unknown && !lacks_to && guess.operands.len() > 1 {
+        return vec![ONE_SOURCE.to_owned()];
+    }
     if guess.has_unknown || !is_complete || is_same_command && !(guess.is_translated || lacks_to || has_remote) {
         return Vec::new();
     }
     if lacks_to {
         guess.targets.extend(guess.operands.pop());
-    } else if is_sync && guess.operands.len() > 1 {
-        return vec!["a sync has one source: run 'fluvial sync SOURCE --to TARGET --no-delete' for each".to_owned()];
     }
     // `aws s3 sync` and rsync delete only on request.
     if (*name == "rsync" || *name == "sync" && prefix.contains(&"s3")) && !arguments.contains(&"--delete") {
@@ -69,7 +73,7 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let mut tips = vec![format!("try 'fluvial {}'", proposal.join(" "))];
     tips.extend(guess.remarks);
     if is_sync && guess.operands.iter().any(|operand| std::path::Path::new(operand).is_file()) {
-        tips.push("a single file keeps its name, and the target is its directory".to_owned());
+        tips.push("a single file keeps its name, unless the target has the same extension".to_owned());
     }
     if has_remote {
         tips.push(NO_REMOTES.to_owned());
@@ -126,10 +130,6 @@ impl<'a> Guess<'a> {
             } else {
                 guess.refuse(command, name);
             }
-        }
-        // For the AWS CLI, --include only undoes an --exclude.
-        if guess.options.iter().any(|option| option.starts_with("--include ")) {
-            guess.options.retain(|option| option != "--exclude \"*\"");
         }
         guess
     }

@@ -132,8 +132,8 @@ pub(super) const VALUED: &[(&str, Meaning)] = &[
     ),
     ("--request-payer", Missing("write --option enable_request_payer=true")),
     (
-        "--exclude-from --include-from --filter-from --files-from --filter",
-        Missing("repeat --exclude PATTERN or --include PATTERN for each pattern"),
+        "--filter-from --files-from --filter",
+        Missing("give the patterns with --exclude, --include, --exclude-from or --include-from"),
     ),
     (
         "--max-age --min-age --max-size --min-size --max-depth",

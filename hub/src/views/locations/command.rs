@@ -31,6 +31,8 @@ pub(super) struct Command {
     pub operation: Option<DataMigrate>,
     pub sources: Vec<Argument>,
     pub targets: Vec<Argument>,
+    /// About the request's patterns.
+    pub warnings: Vec<String>,
     is_own_fleet: bool,
     may_register_storages: bool,
 }
@@ -60,6 +62,7 @@ impl Command {
         mut request: LocationRequest,
     ) -> Result<Self, ApiError> {
         let operation = operation(&request)?;
+        let warnings = locations::settle_filter(&mut request).map_err(ApiError::BadRequest)?;
         request.dry_run |= operation.as_ref().is_some_and(|operation| operation.spec.common.dry_run);
         let mut caller = ObjectMeta { namespace: namespace.to_owned(), ..ObjectMeta::default() };
         let is_administrator = is_administrator(&api.extensions);
@@ -92,7 +95,8 @@ impl Command {
         let ends = access::ends(&request, &located, is_own_fleet).map_err(ApiError::BadRequest)?;
         let may_register_storages = api.authorize(Verb::Create, &Storage::INFO, "", "").is_ok();
         let [sources, targets] = names;
-        let mut command = Self { request, caller, operation, sources, targets, is_own_fleet, may_register_storages };
+        let mut command =
+            Self { request, caller, operation, sources, targets, warnings, is_own_fleet, may_register_storages };
         for mut end in ends {
             if command.only_reads() {
                 end.side = Side::Source;

@@ -488,8 +488,10 @@ class Client(Administration):
         Args:
             source: A directory such as `./photos`, a URI, a dataset or its name.
             to: A directory, a URI, a storage or its name, or a list of them.
-            include: Take only files that match one of these patterns, as in `.gitignore`.
-            exclude: Leave out what matches. Such files at the target are left alone.
+            include: Take only files that match one of these patterns, as in `.gitignore`. The sync fails if it takes
+                none of the source's files.
+            exclude: Leave out what matches, even if it is included; `!PATTERN` makes an exception. Such files at the
+                target are left alone.
             follow_links: Take what symbolic links point to.
             profile: The AWS profile. Default: the identity that the cloud's own tools would use, on a local fleet.
             endpoint_url: The server of the buckets.

@@ -1,0 +1,110 @@
+//! The flags that say which files of a folder or URI a command takes. Their order matters, so they are read by hand.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use fluvial_kinds::filter_flags::{self, Flag, Translation};
+use fluvial_kinds::locations::LocationRequest;
+
+#[derive(Debug, Args)]
+struct FilterFlags {
+    /// Leave out what matches this pattern, written as in .gitignore. May be repeated. With --include, a last --exclude '*'
+    /// works as in rsync, and a first one as in the AWS CLI.
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Take only what matches this pattern. May be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    include: Vec<String>,
+    /// Read patterns for --exclude from this file, one on each line; - is standard input.
+    #[arg(long, value_name = "FILE")]
+    exclude_from: Vec<PathBuf>,
+    /// Read patterns for --include from this file.
+    #[arg(long, value_name = "FILE")]
+    include_from: Vec<PathBuf>,
+    /// Take what symbolic links point to, instead of the links.
+    #[arg(short = 'L', long, aliases = ["copy-links", "follow-symlinks"])]
+    follow_links: bool,
+}
+
+/// Which files of a folder or URI a command takes.
+#[derive(Debug, Default)]
+pub(crate) struct FilterArgs(Translation);
+
+impl FilterArgs {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.filter.is_empty()
+    }
+
+    pub(crate) fn apply(&self, request: &mut LocationRequest) {
+        let Translation { filter, warning } = &self.0;
+        warning.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        request.exclude.clone_from(&filter.exclude);
+        request.include.clone_from(&filter.include);
+        request.follow_links = filter.follow_links;
+    }
+}
+
+impl Args for FilterArgs {
+    fn augment_args(command: Command) -> Command {
+        FilterFlags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        FilterFlags::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for FilterArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let invalid = |why: String| clap::Error::raw(ErrorKind::ValueValidation, format!("{why}\n"));
+        let given = FilterFlags::from_arg_matches(matches)?;
+        let positions = |id: &str| matches.indices_of(id).into_iter().flatten();
+        let mut flags: Vec<(usize, Flag)> = Vec::new();
+        flags.extend(positions("exclude").zip(given.exclude.into_iter().map(Flag::Exclude)));
+        flags.extend(positions("include").zip(given.include.into_iter().map(Flag::Include)));
+        for (id, files, is_include) in
+            [("exclude_from", given.exclude_from, false), ("include_from", given.include_from, true)]
+        {
+            for (position, file) in positions(id).zip(files) {
+                let text = read(&file).map_err(|error| invalid(format!("cannot read {}: {error}", file.display())))?;
+                let listed: Vec<Flag> = text.lines().filter_map(|line| flag_of(line, is_include)).collect();
+                if is_include && listed.is_empty() {
+                    // Without any pattern, every file would be taken.
+                    return Err(invalid(format!("{} has no pattern, so it selects nothing", file.display())));
+                }
+                flags.extend(listed.into_iter().map(|flag| (position, flag)));
+            }
+        }
+        flags.sort_by_key(|(position, _)| *position);
+        let flags: Vec<Flag> = flags.into_iter().map(|(_, flag)| flag).collect();
+        let mut translation = filter_flags::translate(&flags).map_err(invalid)?;
+        translation.filter.follow_links = given.follow_links;
+        Ok(Self(translation))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+fn read(file: &Path) -> std::io::Result<String> {
+    if file != Path::new("-") {
+        return std::fs::read_to_string(file);
+    }
+    let mut text = String::new();
+    std::io::stdin().read_to_string(&mut text).map(|_| text)
+}
+
+/// The flag that a line of a file stands for. As in rsync, a line may be a comment, or begin with `+ ` or `- `.
+fn flag_of(line: &str, is_include: bool) -> Option<Flag> {
+    match line.split_at_checked(2) {
+        _ if line.trim().is_empty() || line.starts_with(['#', ';']) => None,
+        Some(("+ ", pattern)) => Some(Flag::Include(pattern.to_owned())),
+        Some(("- ", pattern)) => Some(Flag::Exclude(pattern.to_owned())),
+        _ if is_include => Some(Flag::Include(line.to_owned())),
+        _ => Some(Flag::Exclude(line.to_owned())),
+    }
+}

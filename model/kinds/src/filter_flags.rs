@@ -1,0 +1,237 @@
+//! ① Translates `--include` and `--exclude` flags, whose order matters, into the two lists of a source.
+//!
+//! In rsync the first flag that matches a path decides, and in the AWS CLI the last one. So `--exclude '*'` comes last
+//! for rsync and first for the AWS CLI, and the other tool would copy nothing. Its position therefore tells whose rules
+//! apply. Without it, the flags are the lists themselves.
+
+use fluvial_base::source_filter::SourceFilter;
+
+/// Ends a list of `include` patterns, so that a directory with a matching name does not select all that is in it.
+pub const ONLY_FILES: &str = "!*/";
+/// Each `*` inside a pattern of the AWS CLI doubles the number of patterns that stand for it.
+const MAX_STARS: usize = 5;
+
+/// One flag with its pattern.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Flag {
+    Include(String),
+    Exclude(String),
+}
+
+impl Flag {
+    fn pattern(&self) -> &str {
+        match self {
+            Self::Include(pattern) | Self::Exclude(pattern) => pattern,
+        }
+    }
+
+    const fn is_include(&self) -> bool {
+        matches!(self, Self::Include(_))
+    }
+
+    fn excludes_all(&self) -> bool {
+        !self.is_include() && matches!(self.pattern(), "*" | "**")
+    }
+}
+
+impl std::fmt::Display for Flag {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = if self.is_include() { "include" } else { "exclude" };
+        write!(formatter, "--{name} '{}'", crate::names::printable(self.pattern()))
+    }
+}
+
+/// What a command's flags select.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Translation {
+    pub filter: SourceFilter,
+    /// Says where the flags may select other files than their author expects.
+    pub warning: Option<String>,
+}
+
+/// Translates the flags of a command, in the order in which they were given.
+///
+/// # Errors
+/// If rsync and the AWS CLI would select different files, and the order does not tell which is meant.
+pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
+    let is_mixed = flags.iter().any(Flag::is_include) && !flags.iter().all(Flag::is_include);
+    // Neither tool has `!`, so such flags were written as the lines of a `.gitignore`.
+    if !is_mixed || flags.iter().any(|flag| flag.pattern().starts_with('!')) {
+        return Ok(Translation { filter: as_lists(flags), warning: None });
+    }
+    match flags.iter().position(Flag::excludes_all) {
+        Some(0) => as_aws_cli(&flags[1..]),
+        Some(at) if at + 1 == flags.len() => as_rsync(&flags[..at]),
+        Some(_) => Err("rsync and the AWS CLI select different files with these flags: put --exclude '*' last, so \
+                        that the first matching flag decides as in rsync, or first, so that the last one decides as \
+                        in the AWS CLI"
+            .to_owned()),
+        None => {
+            let warning = "only files that match an --include and no --exclude are taken, unlike in rsync and the \
+                           AWS CLI; to take all other files too, write each --include as --exclude '!PATTERN'";
+            Ok(Translation { filter: as_lists(flags), warning: Some(warning.to_owned()) })
+        }
+    }
+}
+
+fn as_lists(flags: &[Flag]) -> SourceFilter {
+    let patterns = |is_include: bool| {
+        flags.iter().filter(|flag| flag.is_include() == is_include).map(|flag| flag.pattern().to_owned()).collect()
+    };
+    SourceFilter { include: patterns(true), exclude: patterns(false), follow_links: false }
+}
+
+/// Whether a pattern has a slash before its end, which in a `.gitignore` ties it to the top of the source.
+#[must_use]
+pub fn is_anchored(pattern: &str) -> bool {
+    pattern.trim_end_matches('/').contains('/')
+}
+
+/// Rewrites `dir/**.log`, where both tools let the stars match slashes, since a `.gitignore` does not.
+#[must_use]
+pub fn with_deep_stars(pattern: &str) -> String {
+    let deepen = |part: &str| match part.strip_prefix("**") {
+        Some(rest) if !rest.is_empty() && !rest.starts_with('*') => format!("**/*{rest}"),
+        _ => part.to_owned(),
+    };
+    if is_anchored(pattern) { pattern.split('/').map(deepen).collect::<Vec<_>>().join("/") } else { pattern.to_owned() }
+}
+
+/// Translates the flags before a final `--exclude '*'`. A `.gitignore` follows the rules of rsync if it is read backwards:
+/// the last line that matches decides, and an excluded directory is not entered.
+fn as_rsync(flags: &[Flag]) -> Result<Translation, String> {
+    let includes: Vec<&str> = flags.iter().filter(|flag| flag.is_include()).map(Flag::pattern).collect();
+    let is_directory = |pattern: &&str| {
+        let is_inside = |other: &&str| other.strip_prefix(*pattern).is_some_and(|rest| rest.starts_with('/'));
+        pattern.ends_with('/') || pattern.ends_with("/***") || includes.iter().any(is_inside)
+    };
+    if !includes.iter().any(is_directory)
+        && let Some(pattern) = includes.iter().find(|pattern| !pattern.starts_with('/'))
+    {
+        let flag = Flag::Include((*pattern).to_owned());
+        return Err(format!(
+            "with {flag} before --exclude '*', rsync enters no directory, and the AWS CLI takes no file: to take what \
+             matches at any depth, leave out --exclude '*'; for the top directory only, begin the pattern with /"
+        ));
+    }
+    let mut exclude = vec!["*".to_owned()];
+    for flag in flags.iter().rev() {
+        let negation = if flag.is_include() { "!" } else { "" };
+        let patterns = match flag.pattern().strip_suffix("/***") {
+            Some(directory) => vec![format!("{directory}/"), format!("{directory}/**")],
+            None => vec![with_deep_stars(flag.pattern())],
+        };
+        for pattern in patterns {
+            // For rsync, only a leading slash ties a pattern to the top.
+            let floats = is_anchored(&pattern) && !pattern.starts_with('/') && !pattern.starts_with("**/");
+            exclude.push(format!("{negation}{}{pattern}", if floats { "**/" } else { "" }));
+        }
+    }
+    Ok(Translation { filter: SourceFilter { exclude, ..SourceFilter::default() }, warning: None })
+}
+
+/// Translates the flags after an initial `--exclude '*'`. In a list of `include` patterns too, the last match decides.
+fn as_aws_cli(flags: &[Flag]) -> Result<Translation, String> {
+    let last_include = flags.iter().rposition(Flag::is_include).map_or(0, |at| at + 1);
+    let (deciding, trailing) = flags.split_at(last_include);
+    let mut filter = SourceFilter::default();
+    // A final --exclude leaves out at least what it would without the other flags.
+    for pattern in trailing.iter().map(Flag::pattern) {
+        filter.exclude.push(pattern.to_owned());
+        if pattern.trim_matches('*').contains('*') {
+            filter.exclude.extend(aws_alternatives(pattern)?);
+        }
+    }
+    let is_prefix = |flag: &Flag| {
+        let start = flag.pattern().strip_suffix('*').unwrap_or("*");
+        flag.is_include() && start.contains('/') && !start.contains('*')
+    };
+    if deciding.iter().all(is_prefix) {
+        // A pattern such as `data/*` means the same in a `.gitignore`.
+        filter.include = as_lists(deciding).include;
+        return Ok(Translation { filter, warning: None });
+    }
+    // For the AWS CLI, rsync's `*/` matches nothing.
+    for flag in deciding.iter().filter(|flag| flag.pattern() != "*/") {
+        let negation = if flag.is_include() { "" } else { "!" };
+        filter.include.extend(aws_alternatives(flag.pattern())?.iter().map(|pattern| format!("{negation}{pattern}")));
+    }
+    filter.include.push(ONLY_FILES.to_owned());
+    let is_bare = |flag: &&Flag| flag.is_include() && !is_anchored(flag.pattern()) && !flag.pattern().starts_with('*');
+    let warning = deciding.iter().find(is_bare).map(|flag| {
+        format!(
+            "after --exclude '*', {flag} matches only from the top of the source, as in the AWS CLI; to match that \
+             name at any depth, leave out --exclude '*'"
+        )
+    });
+    Ok(Translation { filter, warning })
+}
+
+/// The patterns that together match the same files as a pattern of the AWS CLI. There, a pattern describes the whole
+/// path, and `*` matches slashes too.
+fn aws_alternatives(pattern: &str) -> Result<Vec<String>, String> {
+    let whole = if pattern.ends_with('/') { format!("{pattern}*") } else { pattern.to_owned() };
+    let floats = whole.starts_with('*');
+    let mut rest = whole.trim_start_matches(if floats { '*' } else { '/' }).to_owned();
+    while rest.contains("**") {
+        rest = rest.replace("**", "*");
+    }
+    if rest.matches('*').count() > MAX_STARS {
+        return Err(format!("after --exclude '*', a pattern may have at most {MAX_STARS} stars: {pattern:?} has more"));
+    }
+    let mut parts = rest.split('*');
+    let mut alternatives = vec![parts.next().unwrap_or_default().to_owned()];
+    for part in parts {
+        let continued = |start: &String| [format!("{start}*{part}"), format!("{start}*/**/*{part}")];
+        alternatives = alternatives.iter().flat_map(continued).collect();
+    }
+    let placed = |tail: &String| match (floats, tail.contains('/')) {
+        (true, true) => format!("**/*{tail}"),
+        (true, false) => format!("*{tail}"),
+        (false, _) => format!("/{tail}"),
+    };
+    Ok(alternatives.iter().map(placed).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILES: &str = "a.jpg b.log d/a.jpg d/b.log d/e/c.jpg d/e/key t.jpg/key x/d/a.jpg";
+
+    /// The files that flags such as `+*.jpg -*` select.
+    fn selected(flags: &str) -> Result<String, String> {
+        let flag = |word: &str| match word.split_at(1) {
+            ("+", pattern) => Flag::Include(pattern.to_owned()),
+            (_, pattern) => Flag::Exclude(pattern.to_owned()),
+        };
+        let matcher = translate(&flags.split(' ').map(flag).collect::<Vec<_>>())?.filter.compile().unwrap();
+        Ok(FILES.split(' ').filter(|file| !matcher.skips(file, false)).collect::<Vec<_>>().join(" "))
+    }
+
+    // Promise: locations/filter-order
+    #[test]
+    fn the_position_of_the_exclusion_of_everything_chooses_the_rules() {
+        for (flags, files) in [
+            ("+*/ +*.jpg -*", "a.jpg d/a.jpg d/e/c.jpg x/d/a.jpg"),
+            ("-e +*/ +*.jpg -*", "a.jpg d/a.jpg x/d/a.jpg"),
+            ("+*/ +d/*.jpg -*", "d/a.jpg x/d/a.jpg"),
+            ("+d/*** -*", "d/a.jpg d/b.log d/e/c.jpg d/e/key"),
+            ("+d +d/**.jpg +d/e -*", "d/a.jpg d/e/c.jpg"),
+            ("+/a.jpg -*", "a.jpg"),
+            ("-* +*.jpg", "a.jpg d/a.jpg d/e/c.jpg x/d/a.jpg"),
+            ("-* +*/ +a.jpg", "a.jpg"),
+            ("-* +d/*", "d/a.jpg d/b.log d/e/c.jpg d/e/key"),
+            ("-* +d/*.jpg", "d/a.jpg d/e/c.jpg"),
+            ("-* +*/d/*", "x/d/a.jpg"),
+            ("-* +d/* -*.jpg +*c.jpg", "d/b.log d/e/c.jpg d/e/key"),
+            ("-* +d/* -d/*.jpg", "d/b.log d/e/key"),
+            ("+*.log -d", "b.log"),
+        ] {
+            assert_eq!(selected(flags).as_deref(), Ok(files), "{flags}");
+        }
+        for (flags, advice) in [("+*.jpg -*", "leave out --exclude '*'"), ("+*/ -* +*.jpg", "put --exclude '*' last")] {
+            assert!(selected(flags).unwrap_err().contains(advice), "{flags}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Checks the patterns of a request, which come as two lists, against the habits of rsync and the AWS CLI. The command
+//! line also knows their order, and has applied it with [`filter_flags`].
+
+use fluvial_kinds::filter_flags::{self, Flag, is_anchored, with_deep_stars};
+use fluvial_kinds::locations::LocationRequest;
+
+use crate::names::printable;
+use crate::source_filter::SourceFilter;
+
+/// Rewrites the request's patterns, so that as lines of a `.gitignore` they leave out what the other tools would. Returns
+/// warnings.
+///
+/// # Errors
+/// If an `include` pattern is meant as an exception to an `exclude` pattern, which it is not.
+pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, String> {
+    let mut warnings: Vec<String> =
+        request.exclude.iter().chain(&request.include).filter_map(|pattern| absolute(pattern, request)).collect();
+    let enters_all = request.include.iter().any(|pattern| pattern == "*/");
+    if enters_all && request.exclude.iter().any(|pattern| pattern == "*") {
+        // Only rsync needs `*/`, so the lists stand for its flags, with the exclusion of everything last.
+        let others = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().map(Flag::Exclude);
+        let includes = request.include.iter().cloned().map(Flag::Include);
+        let flags: Vec<Flag> = others.chain(includes).chain([Flag::Exclude("*".to_owned())]).collect();
+        if flags.iter().any(|flag| matches!(flag, Flag::Include(text) | Flag::Exclude(text) if text.starts_with('!'))) {
+            return Err("--include '*/' takes every file in every directory: leave it out, since directories are \
+                        entered anyway"
+                .to_owned());
+        }
+        let filter = filter_flags::translate(&flags)?.filter;
+        request.include = filter.include;
+        request.exclude = filter.exclude;
+    } else if enters_all {
+        warnings.push("--include '*/' takes every file in every directory; directories are entered without it".into());
+    }
+    for pattern in &mut request.exclude {
+        *pattern = widened(pattern);
+    }
+    refuse_exceptions(request).map(|()| warnings)
+}
+
+/// An `exclude` pattern that also matches wherever rsync and the AWS CLI agree that it does, as `*/cache/*` does at any
+/// depth.
+fn widened(pattern: &str) -> String {
+    if pattern.starts_with('!') {
+        return pattern.to_owned();
+    }
+    let pattern = match pattern.strip_suffix("/***") {
+        Some(directory) => format!("{directory}/"),
+        None => with_deep_stars(pattern),
+    };
+    let floats = pattern.starts_with('*') && !pattern.starts_with("**/") && is_anchored(&pattern);
+    if floats { format!("**/{pattern}") } else { pattern }
+}
+
+/// A warning if a pattern begins with the path or URI of a source.
+fn absolute(pattern: &str, request: &LocationRequest) -> Option<String> {
+    let below = |source: &String| {
+        let top = source.strip_prefix("file://").unwrap_or(source).trim_end_matches('/');
+        let rest = pattern.trim_start_matches('!').strip_prefix(top)?;
+        (source.contains("://") && !top.is_empty() && rest.starts_with('/')).then(|| printable(rest))
+    };
+    let rest = request.sources.iter().find_map(below)?;
+    Some(format!(
+        "the pattern '{}' probably matches nothing, because a leading / means the top of the source: write '{rest}'",
+        printable(pattern)
+    ))
+}
+
+/// Refuses an `include` pattern that selects nothing because the `exclude` patterns cover it. In rsync or the AWS CLI,
+/// depending on the order, it would be an exception to them.
+fn refuse_exceptions(request: &LocationRequest) -> Result<(), String> {
+    let exclude: Vec<String> = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().collect();
+    // Malformed patterns are refused with the dataset.
+    let Ok(excluded) = (SourceFilter { exclude, ..SourceFilter::default() }).compile() else { return Ok(()) };
+    if request.include.iter().any(|pattern| pattern.starts_with('!')) {
+        return Ok(());
+    }
+    let is_covered = |pattern: &&String| {
+        // The most general path that the pattern matches has a rare character in place of each wildcard.
+        let path = pattern.trim_start_matches('/').replace(['*', '?'], "\u{1}");
+        let path = if path.ends_with('/') { path + "\u{1}" } else { path };
+        excluded.skips(&path, false) && (is_anchored(pattern) || excluded.skips(&format!("\u{1}/{path}"), false))
+    };
+    let Some(pattern) = request.include.iter().find(is_covered).map(|pattern| printable(pattern)) else {
+        return Ok(());
+    };
+    Err(format!(
+        "--include '{pattern}' selects nothing, because an --include makes no exception to an --exclude: write \
+         --exclude '!{pattern}' after the other patterns instead, and exclude a directory around it as DIR/*"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::locations::asked_filter;
+
+    /// The selected files, followed by the warnings.
+    fn settled(include: &str, exclude: &str) -> Result<String, String> {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        let mut request = LocationRequest {
+            sources: vec!["file:///home/ann".into()],
+            include: words(include),
+            exclude: words(exclude),
+            ..LocationRequest::default()
+        };
+        let warnings = settle_filter(&mut request)?;
+        let matcher = asked_filter(&request).compile().unwrap();
+        let files = ["a.jpg", "keep.log", "d/b.jpg", "d/e/tmp/key"].into_iter();
+        Ok(files.filter(|file| !matcher.skips(file, false)).collect::<Vec<_>>().join(" ") + &warnings.concat())
+    }
+
+    // Promise: locations/filter-lists
+    #[test]
+    fn lists_select_no_more_than_the_other_tools_would() {
+        for (include, exclude, files) in [
+            ("*/ *.jpg", "*", "a.jpg d/b.jpg"),
+            ("*.jpg", "*", "a.jpg d/b.jpg"),
+            ("*.jpg", "/*.jpg", "d/b.jpg"),
+            ("", "*/tmp/*", "a.jpg keep.log d/b.jpg"),
+            ("", "d/**key", "a.jpg keep.log d/b.jpg"),
+            ("", "d/***", "a.jpg keep.log"),
+            ("", "*.* !keep.log", "keep.log d/e/tmp/key"),
+        ] {
+            assert_eq!(settled(include, exclude).as_deref(), Ok(files), "{include} without {exclude}");
+        }
+        assert!(settled("*.jpg keep.log", "*.log").unwrap_err().contains("--exclude '!keep.log'"));
+        assert!(settled("", "/home/ann/d").unwrap().ends_with("write '/d'"));
+    }
+}
