@@ -30,7 +30,9 @@ pub use self::context::{Argument, Handover, Inputs, Known, Location, Plan, Plann
 pub use self::filter::settle_filter;
 pub use self::notes::require_usable;
 pub use self::paths::first_name;
-pub use self::planning::{complete_end, hand_over, needs_probe, operation, plan, running_twin, storage_references};
+pub use self::planning::{
+    complete_end, hand_over, needs_probe, operation, plan, rename_file, running_twin, storage_references,
+};
 pub(crate) use self::source::has_given_patterns;
 pub use self::source::{asked_filter, new_dataset};
 pub use self::target::new_storage;

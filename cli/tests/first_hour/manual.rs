@@ -138,6 +138,15 @@ fn commands_on_the_same_places_do_not_overrule_each_other() {
     run_with_buckets(read("cli/tests/first_hour/same-places.sh"));
 }
 
+// Promise: locations/filter-lists
+// Promise: locations/filter-order
+// Promise: locations/single-file
+// Promise: sync/empty-selection
+#[test]
+fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
+    run_with_buckets(read("cli/tests/first_hour/habits.sh"));
+}
+
 #[test]
 fn each_command_brings_its_own_server_and_identity() {
     let live = Minio::start();

@@ -156,6 +156,9 @@ async fn carry_out(
     Box::pin(apply::check(api, namespace, known, plan)).await?;
     if request.rule.is_some() {
         Box::pin(rule::plan(state, api, namespace, request, &plan.resolved, &mut answer)).await?;
+        if answer.rule_plan.as_ref().is_none_or(|plan| plan.keep_seconds > 0) {
+            Box::pin(rule::try_restore_points(state, command, &plan.resolved)).await?;
+        }
     }
     if request.dry_run {
         if let Some(operation) = operation {

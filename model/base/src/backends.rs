@@ -17,7 +17,7 @@ pub use self::row::{
 };
 pub(crate) use self::row::{ENVIRONMENT_DIGEST_OPTION, ENVIRONMENT_OPTION};
 pub use self::table::{
-    ABFS, ALL, AZBLOB, COS, FILE, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, QUEUE_OPTION, S3, SFTP, WEBHDFS,
+    ABFS, ALL, AZBLOB, COS, FILE, FILE_NAME_OPTION, GS, HF, HTTP, HTTPS, OBS, OSS, PVC, QUEUE_OPTION, S3, SFTP, WEBHDFS,
 };
 pub(crate) use self::table::{AWS_SERVER, AZURE_DOMAIN, GOOGLE_SERVER};
 
@@ -60,6 +60,16 @@ pub fn secrecy(key: &str) -> Secrecy {
     }
     let named = ALL.iter().flat_map(Backend::options).filter(|option| option.name.eq_ignore_ascii_case(key));
     named.map(|option| option.secrecy).max().unwrap_or(Secrecy::None)
+}
+
+/// Where the query or fragment begins in `rest`, which is what follows `://`. In the keys of an object store, `#` is an
+/// ordinary character.
+#[must_use]
+pub fn query_start(backend: Option<&Backend>, rest: &str) -> Option<usize> {
+    let has_keys = backend.is_some_and(|backend| backend.store.is_some());
+    // After a colon, the text may be a password with a slash.
+    let path = rest.find('/').filter(|at| has_keys && !rest[..*at].contains(':')).unwrap_or(rest.len());
+    rest.char_indices().find(|(at, letter)| *letter == '?' || (*letter == '#' && *at < path)).map(|(at, _)| at)
 }
 
 #[cfg(test)]

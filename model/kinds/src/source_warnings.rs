@@ -84,7 +84,7 @@ fn unknown_option(key: &str) -> String {
         _ if key.starts_with("follow") => {
             "use --follow-links, or the field `followLinks` of a dataset's source".to_owned()
         }
-        _ => "its only option is `skip_unsupported`".to_owned(),
+        _ => "its only options are `skip_unsupported` and `file_name`".to_owned(),
     };
     format!("option `{}` has no effect on a folder: {hint}", printable(key))
 }

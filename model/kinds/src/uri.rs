@@ -71,7 +71,7 @@ pub fn redacted(text: &str) -> String {
     let may_have_login = rest.split('/').next().is_some_and(|authority| authority.contains([':', '@']));
     let is_login = |(login, _): &(&str, &str)| may_have_login && !backend.is_some_and(|it| it.is_name_before_at(login));
     let (login, rest) = rest.rsplit_once('@').filter(is_login).map_or(("", rest), |(_, rest)| ("…@", rest));
-    match rest.find(['?', '#']) {
+    match backends::query_start(backend, rest) {
         Some(at) => format!("{scheme}{login}{}…", &rest[..=at]),
         None => format!("{scheme}{login}{rest}"),
     }
@@ -109,7 +109,7 @@ impl Uri {
         if has_credentials(backend, authority, path) {
             return Err(UriError::Credentials(format!("{scheme}://…")));
         }
-        if rest.contains(['?', '#']) && !matches!(backend.authority, Authority::None) {
+        if backends::query_start(Some(backend), rest).is_some() && !matches!(backend.authority, Authority::None) {
             return Err(UriError::Query(shown()));
         }
         check_authority(backend, authority, rest, shown)?;
@@ -291,6 +291,7 @@ mod tests {
             ("file:///data/set/", "file:///data/set"),
             ("s3://bucket", "s3://bucket"),
             ("s3://bucket/a b/ü/", "s3://bucket/a b/ü"),
+            ("s3://bucket/c#/#1", "s3://bucket/c#/#1"),
             ("file:///", "file:///"),
             ("minio://bucket/a/", "s3://bucket/a"),
             ("local:///data", "file:///data"),
@@ -331,6 +332,8 @@ mod tests {
             "file:///a//b",
             "s3://key:secret@bucket/x",
             "s3://bucket/x?y=1",
+            "s3://bucket#x",
+            "https://host/x#y",
             "file:///a\\b",
             "webhdfs:///data",
             "oss://",
@@ -386,7 +389,8 @@ mod tests {
         for text in ["s3://bucket/a:b@2x", "https://host:8443/a@2x", "webhdfs://nn:/user/a@REALM", "file:///a:b@c?d"] {
             assert_eq!(Uri::parse(text).unwrap().to_string(), text);
         }
-        for text in ["s3://bucket/a:b@2x", "file:///a:b@c?d", "/a:b@c?d", "sftp://ann@host:22/a", "abfs://box@host/a"] {
+        for text in ["s3://bucket/a:b@2x#1", "file:///a:b@c?d", "/a:b@c?d", "sftp://ann@host:22/a", "abfs://box@host/a"]
+        {
             assert_eq!(redacted(text), text);
         }
     }

@@ -45,9 +45,16 @@ pub(crate) fn wanted(dataset: &Dataset, status: &DatasetStatus, home: &Home, reg
 
 /// Identifies the places of a dataset's sources in every fleet, whatever their machine, filters and keys.
 fn source_hash(dataset: &Dataset) -> String {
-    let name = |source: &Endpoint| match source.place("") {
-        Some(place) => format!("{} {}{}", place.server, place.bucket, place.path),
-        None => source.uri.to_string(),
+    let name = |source: &Endpoint| {
+        let place = match source.place("") {
+            Some(place) => format!("{} {}{}", place.server, place.bucket, place.path),
+            None => source.uri.to_string(),
+        };
+        // Under another name a file is another source, which must not inherit and remove the copy with the earlier name.
+        match source.options.get(crate::backends::FILE_NAME_OPTION) {
+            Some(file_name) => format!("{place}\0{file_name}"),
+            None => place,
+        }
     };
     short_hash(&mount_endpoints(dataset).iter().map(name).collect::<Vec<_>>().join("\n"), 32)
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_kinds::locations::{CONTINUES, REGISTERED};
+use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED};
 
 use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, source_at};
 use super::{conflicts, paths, source, target};
+use crate::backends::FILE_NAME_OPTION;
 use crate::copies::home_state;
 use crate::kinds::dataset::reference::split_reference;
 use crate::kinds::{DataMigrate, Dataset, DatasetRef, Home, MigrateMode, Storage, StorageRef};
@@ -33,6 +34,30 @@ pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
     {
         end.uri = parent;
     }
+}
+
+/// If a sync of one file has one target that is named like a file of the same type, gives the source that name, and returns
+/// the directory above the target. A target stays a directory if it is one already, or was written with a final slash.
+pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Location, known: &Known) -> Option<Uri> {
+    let [written] = &request.targets[..] else { return None };
+    let name = paths::last_part(&target.end.uri);
+    // The last number of a version is no extension.
+    let extension =
+        |name: &str| Some(name.rsplit_once('.')?.1.to_lowercase()).filter(|end| end.parse::<u64>().is_err());
+    let has_same_type = extension(name).is_some() && extension(name) == extension(paths::last_part(&source.end.uri));
+    let mut copies = known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    let renames = request.sync.is_some()
+        && source.probed.is_file
+        && source.end.uri.backend().is_some_and(|backend| backend.option(FILE_NAME_OPTION).is_some())
+        && target.probed.may_be_file
+        && !written.ends_with('/')
+        // `complete_end` has already taken a target with the file's own name for the directory above.
+        && Uri::parse(written).is_ok_and(|uri| uri == target.end.uri)
+        && (target.probed.is_file || has_same_type)
+        && !copies.any(|home| home.uri == target.end.uri.to_string());
+    let parent = paths::parent(&target.end.uri).filter(|_| renames)?;
+    source.end.options.insert(FILE_NAME_OPTION.to_owned(), name.to_owned());
+    Some(parent)
 }
 
 /// Whether an agent must try a location with the command's options. On a shared fleet it need not, if a dataset or a
@@ -132,8 +157,10 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     } else {
         conflicts::check_overlaps(inputs, &dataset, &storage, location)?;
         if let Some(file) = inputs.sources[0].location().filter(|source| source.probed.is_file) {
-            plan.notes
-                .push(format!("a single file keeps its name: its copy is {uri}/{}", paths::last_part(&file.end.uri)));
+            plan.notes.push(match file.end.options.get(FILE_NAME_OPTION) {
+                Some(name) => format!("the copy is the file {uri}/{name}; for a directory, end the target with /"),
+                None => format!("a single file keeps its name: its copy is {uri}/{}", paths::last_part(&file.end.uri)),
+            });
         }
         if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() {
             let kept = if path.is_empty() { "no earlier versions" } else { "only tagged versions" };

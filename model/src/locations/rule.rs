@@ -1,8 +1,10 @@
 //! What the locations of a command mean for its CopyRule, and which places a rule cannot use.
 
-use fluvial_kinds::locations::LocationRequest;
+use fluvial_kinds::locations::{LocationRequest, is_registered};
 
-use super::context::Resolved;
+use super::context::{Argument, Location, Resolved};
+use super::probed::Probed;
+use crate::claim::DIRECTORY;
 use crate::kinds::{DataEnd, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, Storage, StorageRef};
 use crate::reason::Reason;
 use crate::rule_change::RuleChange;
@@ -48,6 +50,38 @@ fn argument(location: &str) -> String {
     crate::shell::quoted(location.strip_prefix("file://").unwrap_or(location))
 }
 
+/// For each target that was tried with the command's keys and lies in a registered Storage: the directory in which that
+/// Storage keeps restore points.
+#[must_use]
+pub fn restore_point_areas(targets: &[Argument], resolved: &Resolved) -> Vec<Location> {
+    let area = |target: &Location| {
+        let (storage, _) = resolved.storages.iter().find(|(storage, path)| {
+            let root = Uri::parse(&storage.spec.uri);
+            let copy = if path.is_empty() { root } else { root.and_then(|root| root.join(path)) };
+            is_registered(&storage.metadata)
+                && storage.spec.options == target.end.options
+                && copy.is_ok_and(|copy| copy == target.end.uri)
+        })?;
+        let mut area = target.clone();
+        area.end.uri = Uri::parse(&storage.spec.uri).ok()?.join(DIRECTORY).ok()?;
+        Some(area)
+    };
+    let tried = targets.iter().filter_map(Argument::location).filter(|target| target.probed != Probed::default());
+    tried.filter_map(area).collect()
+}
+
+/// Judges what an agent has found at one of the [`restore_point_areas`].
+///
+/// # Errors
+/// If it cannot be written.
+pub fn check_area(area: &Uri, probed: &Probed) -> Result<(), String> {
+    let Some(why) = probed.problem.as_deref().or(probed.is_file.then_some("it is a file")) else { return Ok(()) };
+    Err(format!(
+        "a rule keeps its restore points beside the copy, but {area} cannot be written ({why}): make it writable, or \
+         choose a target in another directory"
+    ))
+}
+
 /// A place that the command names, and where the dataset has no copy yet.
 pub struct NewCopy {
     pub uri: String,
@@ -76,7 +110,7 @@ pub fn new_copies(resolved: &Resolved) -> Vec<NewCopy> {
 /// Judges the dry run of a new copy's first sync. Failures that may pass are left to the rule, which retries.
 ///
 /// # Errors
-/// If the place at `uri` has other people's files, or belongs to other data.
+/// If the place at `uri` has other people's files or belongs to other data, or if the filter selects nothing.
 pub fn check_first_sync(request: &LocationRequest, uri: &str, ended: &DataMigrateStatus) -> Result<(), String> {
     let (reason, message) = match &ended.refusal {
         Some(refusal) => (&refusal.reason, &refusal.message),
@@ -94,6 +128,9 @@ pub fn check_first_sync(request: &LocationRequest, uri: &str, ended: &DataMigrat
              that copy or says whose it is"
         )),
         Reason::Overlap => Err(message.clone()),
+        Reason::SourceEmpty => {
+            Err("the filter selects none of the source's files: correct --include and --exclude".to_owned())
+        }
         _ => Ok(()),
     }
 }

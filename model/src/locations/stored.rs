@@ -7,6 +7,7 @@ use fluvial_kinds::locations::is_registered;
 
 use super::access::{End, is_explicit, is_identity_option};
 use super::context::{Inputs, Location};
+use crate::backends::FILE_NAME_OPTION;
 use crate::kinds::dataset::annotations;
 use crate::kinds::source::EncryptOptionSource;
 use crate::kinds::{Dataset, EncryptOption, Home, HomeState, SecretKeySelector, Storage};
@@ -89,8 +90,12 @@ pub(super) fn mirror_at<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location:
 
 /// A dataset's only source, if that is this location.
 pub(super) fn source_at<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<Stored<'a>> {
-    Stored::source(inputs, dataset)
-        .filter(|source| source.uri == location.end.uri && source.may_be_on_server_of(inputs, location))
+    // Under another name, a file is another source. Otherwise its sync would remove the copy that has the earlier name.
+    let has_name =
+        |source: &Stored<'_>| source.options.get(FILE_NAME_OPTION) == location.end.options.get(FILE_NAME_OPTION);
+    Stored::source(inputs, dataset).filter(|source| {
+        source.uri == location.end.uri && has_name(source) && source.may_be_on_server_of(inputs, location)
+    })
 }
 
 impl<'a> Stored<'a> {

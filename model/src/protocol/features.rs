@@ -92,6 +92,9 @@ pub const CACHE_VERIFICATION: &str = "cache-verification";
 /// A mount's field `owner`.
 pub const MOUNT_OWNERS: &str = "mount-owners";
 
+/// The option `file_name` of a source, and `#` in the prefix of a bucket.
+pub const FILE_NAMES: &str = "file-names";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
@@ -100,6 +103,7 @@ const SUPPORTED: &[&str] = &[
     CLAIMS,
     DESCRIPTIONS,
     DIRECT_WRITES,
+    FILE_NAMES,
     GRANTED_FOLDERS,
     CLAIM_TARGETS,
     KEEP_LOCKS,
@@ -135,7 +139,7 @@ pub fn needed(work: &Work) -> Vec<String> {
     let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
     // An agent cannot parse work with an unknown scheme, even if another agent is to open it.
     let relayed = if let Work::Migrate(migrate) = work.underlying() { &migrate.sources[..] } else { &[] };
-    features.extend(work.endpoints().chain(relayed).filter_map(of_scheme).map(str::to_owned));
+    features.extend(work.endpoints().chain(relayed).flat_map(of_location).map(str::to_owned));
     if let Work::Mount(mount) = work.underlying() {
         features.extend(mount.cache_features.iter().cloned());
         features.extend(mount.owner.map(|_| MOUNT_OWNERS.to_owned()));
@@ -255,7 +259,7 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
     let nested = Endpoint::are_nested(sources.iter()).then_some(NESTED_SOURCES);
     let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
     let kept = reads_area(sources).then_some(KEPT_VERSIONS);
-    let schemes: BTreeSet<_> = sources.iter().filter_map(of_scheme).collect();
+    let schemes: BTreeSet<_> = sources.iter().flat_map(of_location).collect();
     let identity = sources.iter().any(|source| source.identity.is_some()).then_some(AGENT_IDENTITY);
     let queue = sources.iter().any(Endpoint::has_queue).then_some(WATCHES);
     identity
@@ -269,8 +273,10 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
         .collect()
 }
 
-fn of_scheme(endpoint: &Endpoint) -> Option<&'static str> {
-    endpoint.uri.backend()?.feature
+fn of_location(endpoint: &Endpoint) -> impl Iterator<Item = &'static str> {
+    let has_names = endpoint.options.contains_key(backends::FILE_NAME_OPTION)
+        || (endpoint.uri.is_object_store() && endpoint.uri.path().contains('#'));
+    endpoint.uri.backend().and_then(|backend| backend.feature).into_iter().chain(has_names.then_some(FILE_NAMES))
 }
 
 /// Whether an agent without [`KEPT_VERSIONS`] would read another version from these sources.

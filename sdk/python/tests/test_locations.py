@@ -47,6 +47,20 @@ def test_a_sync_takes_filters_and_plans_without_registering(client, folder, tmp_
         client.sync(dataset, storage, include="*.txt")
 
 
+def test_filters_take_no_more_than_was_meant(client, folder, tmp_path):
+    (folder / "keys").mkdir()
+    (folder / "keys/id").write_text("secret")
+    client.sync(folder, tmp_path / "disk/texts", include=["*/", "*.txt"], exclude="*")
+    assert (tmp_path / "disk/texts/a.txt").exists() and not (tmp_path / "disk/texts/keys/id").exists()
+    with pytest.raises(fluvial.CommandFailed, match=r"!a\.txt"):
+        client.sync(folder, tmp_path / "disk/none", include="a.txt", exclude="*.txt")
+    with pytest.raises(fluvial.CommandFailed, match="selects none"):
+        client.sync(folder, tmp_path / "disk/none", include="*.png")
+
+    client.sync(folder / "a.txt", f"{tmp_path}/disk/all.txt/")
+    assert names(tmp_path / "disk/all.txt") == ["a.txt"]
+
+
 def test_a_follower_returns_after_a_pass_and_refusals_name_parameters(client, folder, tmp_path):
     copy = tmp_path / "disk/copy"
     for _ in range(2):

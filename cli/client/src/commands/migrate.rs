@@ -116,8 +116,8 @@ pub(super) struct CopyArgs {
     #[arg(long, value_name = "AMOUNT")]
     max_cost: Option<f64>,
     /// How many files may have left the source. With more, a sync stops and a migration keeps the previous copy.
-    /// Default: half.
-    #[arg(long, value_name = "N")]
+    /// As in rclone, -1 means any number. Default: half.
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = deletion_limit)]
     max_delete: Option<u64>,
     /// Have the source restore its archived objects, wait for them, and copy them. Default tier: bulk, the cheapest and slowest.
     /// --timeout then defaults to 30 days.
@@ -129,6 +129,13 @@ pub(super) struct CopyArgs {
     /// Only show what would be added, changed and removed, with its route and cost. --timeout then defaults to 1h.
     #[arg(long, conflicts_with = "name")]
     dry_run: bool,
+}
+
+fn deletion_limit(text: &str) -> Result<u64, String> {
+    if text == "-1" {
+        return Ok(fluvial_base::transfer::UNLIMITED);
+    }
+    text.parse().map_err(|_| "write a number of files, or -1 for no limit".to_owned())
 }
 
 impl CopyArgs {

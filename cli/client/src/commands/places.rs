@@ -59,7 +59,7 @@ impl AccessArgs {
 }
 
 /// Fails if an argument names no dataset or Storage but does name a local folder, and suggests writing `./NAME`. So it
-/// does if the name is that of a dataset which was registered for another place.
+/// does if the name is that of a dataset or a Storage which was registered for another place.
 pub(super) async fn refuse_bare_folders(
     client: &Client,
     namespace: &str,
@@ -95,7 +95,19 @@ pub(super) async fn refuse_bare_folders(
             eprintln!("warning: {meaning}");
         }
     }
-    check::<Storage>(client, "", storages).await
+    check::<Storage>(client, "", storages).await?;
+    for name in storages.iter().filter(|name| !is_location(name) && Path::new(name).is_dir()) {
+        let Ok(Some(storage)) = objects::get::<Storage>(client, "", name).await else { continue };
+        if is_registered(&storage.metadata) && storage.spec.uri != location::parse(name)?.to_string() {
+            let uri = output::plain(&storage.spec.uri);
+            let meaning =
+                format!("\"{name}\" means the Storage at {uri}, not the folder here: write either that, or ./{name}");
+            // A command that names only datasets is probably about a Storage too.
+            ensure!(!datasets.iter().any(|source| is_location(source) || Path::new(source).is_dir()), meaning);
+            eprintln!("warning: {meaning}");
+        }
+    }
+    Ok(())
 }
 
 /// The request for these arguments, which does not say yet what to do with them.
@@ -113,7 +125,9 @@ pub(crate) async fn request(
         if is_source {
             location::require_source(text, &uri)?;
         }
-        Ok(uri.to_string())
+        // A final slash says that a target is a directory, even if it is named like a file.
+        let is_directory = !is_source && text.ends_with('/') && !uri.to_string().ends_with('/');
+        Ok(format!("{uri}{}", if is_directory { "/" } else { "" }))
     };
     let SplitOptions { plain, secret } = access.options()?;
     let machine = fluvial_mount::machine::id();

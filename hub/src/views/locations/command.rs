@@ -102,7 +102,12 @@ impl Command {
                 end.side = Side::Source;
             }
             locations::complete_end(&mut end, command.sources.first().and_then(Argument::location), &known);
-            let location = Box::new(Box::pin(command.locate(state, api, &known, end)).await?);
+            let mut location = Box::new(Box::pin(command.locate(state, api, &known, end.clone())).await?);
+            if let [Argument::Location(source)] = &mut command.sources[..]
+                && let Some(uri) = locations::rename_file(&command.request, source, &location, &known)
+            {
+                *location = Box::pin(command.locate(state, api, &known, End { uri, ..end })).await?;
+            }
             let arguments = if location.end.side == Side::Source { &mut command.sources } else { &mut command.targets };
             arguments.push(Argument::Location(location));
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode};
 use fluvial_model::kinds::copyrule::FOR_RULE;
 use fluvial_model::kinds::{CopyRule, DataMigrate, Dataset};
+use fluvial_model::locations::probed::Checks;
 use fluvial_model::locations::{LocationAnswer, LocationRequest, Resolved, rule as decide};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::rule_change::{RuleChange, outcome};
@@ -12,7 +13,8 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::api::{Api, collection, internal, refused};
-use super::preview;
+use super::command::Command;
+use super::{preview, probe};
 use crate::access::Verb;
 use crate::status::ApiError;
 use crate::views::rule_plan;
@@ -57,6 +59,21 @@ pub(super) async fn plan(
     } else {
         tokio::time::timeout(COMPARISON_TIMEOUT, compared).await.unwrap_or(Ok(()))
     }
+}
+
+/// Has an agent try the directories in which the rule would keep restore points. Without one, no changed file would
+/// reach the copy beside it.
+pub(super) async fn try_restore_points(
+    state: &ViewsState,
+    command: &Command,
+    resolved: &Resolved,
+) -> Result<(), ApiError> {
+    let checks = Checks { writes: !command.request.dry_run, deletes: true };
+    for area in decide::restore_point_areas(&command.targets, resolved) {
+        let probed = Box::pin(probe::probe(state, &area.cluster, &command.caller, &area.end, checks)).await?;
+        decide::check_area(&area.end.uri, &probed).map_err(refused)?;
+    }
+    Ok(())
 }
 
 /// Stores the rule.

@@ -80,6 +80,7 @@ impl Locations {
         };
         let found = ends::target(&location).await?;
         probed.is_file = found.is_file;
+        probed.may_be_file = found.may_be_file;
         probed.may_use_parent = found.may_use_parent;
         if !checks.writes || end.uri.is_folder() {
             return Ok(());

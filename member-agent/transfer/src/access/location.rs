@@ -101,7 +101,9 @@ impl Location {
     /// The URI without credentials, query and fragment, which people put secrets into.
     #[must_use]
     pub fn redacted(&self) -> String {
-        let end = self.uri.find(['?', '#']).unwrap_or(self.uri.len());
+        let start = self.uri.find("://").filter(|at| !self.uri[..*at].contains(['?', '#'])).map_or(0, |at| at + 3);
+        let query = backends::query_start(backends::of_uri(&self.uri), &self.uri[start..]);
+        let end = query.map_or(self.uri.len(), |at| start + at);
         let bare = &self.uri[..end];
         let Some((scheme, rest)) = bare.split_once("://") else { return bare.to_owned() };
         let authority = rest.find('/').unwrap_or(rest.len());
@@ -130,6 +132,13 @@ impl Location {
     pub(crate) fn option(&self, key: &str) -> Option<&str> {
         let secret = self.secrets.get(key).map(|secret| secret.expose_secret());
         secret.or_else(|| self.options.get(key).map(String::as_str))
+    }
+
+    /// The name under which a source that is a single file shows that file, if it is not the file's own.
+    pub(crate) fn file_name(&self) -> Result<Option<RelativePath>, TransferError> {
+        let Some(name) = self.option(backends::FILE_NAME_OPTION) else { return Ok(None) };
+        let invalid = |error| self.bad(format!("the option `{}` must be a name: {error}", backends::FILE_NAME_OPTION));
+        RelativePath::root().join(name).map(Some).map_err(invalid)
     }
 
     /// The environment of the command that named this location, if the location has one.

@@ -69,6 +69,7 @@ impl LocalBackend {
                 name: root.display().to_string(),
                 root,
                 visible: None,
+                file_name: None,
                 calls: Calls::default(),
                 skips_unsupported: false,
                 skipped: SkipLog::default(),
@@ -80,6 +81,7 @@ impl LocalBackend {
     /// The directory of a `file` location, with its options and selection.
     pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::new(location.directory(rest)?).skipping(location.flag("skip_unsupported")?);
+        backend.inner.file_name = location.file_name()?;
         let boundary = || location.selection.link_boundary.clone().unwrap_or_else(|| "/".into());
         backend.inner.view = View {
             selector: Selector::of(location)?,

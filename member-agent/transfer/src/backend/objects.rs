@@ -85,6 +85,8 @@ pub struct Objects {
     prefers_crc: AtomicBool,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
+    /// The name to show in place of that object's own.
+    file_name: Option<RelativePath>,
     has_listed_metadata: bool,
     /// The size of the listed objects whose storage class has a fee for reading.
     charged_bytes: AtomicU64,

@@ -99,7 +99,8 @@ impl Sftp {
     /// A source or a home of a dataset.
     pub(crate) fn source(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::open(location, rest)?;
-        backend.own_name = backend.tree.root.rsplit('/').next().and_then(|name| ROOT.join(name).ok());
+        let own_name = backend.tree.root.rsplit('/').next().and_then(|name| ROOT.join(name).ok());
+        backend.own_name = location.file_name()?.or(own_name);
         backend.view.reports_unreadable = true;
         backend.view.needs_readable = location.selection.needs_readable;
         backend.view.skips_unsupported |= location.selection.is_home;

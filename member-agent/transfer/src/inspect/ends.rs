@@ -31,6 +31,8 @@ pub struct Source {
 pub struct Target {
     /// It is a file on this machine.
     pub is_file: bool,
+    /// It is no directory, and has nothing below it.
+    pub may_be_file: bool,
     /// Claims and earlier versions can be kept in its parent directory.
     pub may_use_parent: bool,
 }
@@ -57,6 +59,7 @@ pub async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, 
     }
     // A single file is shown as a tree in which it has its own name, and whose top is no directory.
     let Ok(name) = RelativePath::parse(location.uri.rsplit('/').next().unwrap_or_default()) else { return Ok(false) };
+    let name = location.file_name()?.unwrap_or(name);
     let has_itself = backend.stat(&name).await.is_ok_and(|found| !found.entry.is_directory());
     Ok(has_itself && backend.directory_mode(&RelativePath::root()).await?.is_none())
 }
@@ -88,7 +91,8 @@ pub async fn target(location: &Location) -> Result<Target, TransferError> {
     // On a file server, a parent that can be listed is often not writable, as /home is not. But it must be writable if
     // the target is still to be created in it.
     let is_likely_writable = backend.as_bucket().is_some() || !exists;
-    Ok(Target { is_file: false, may_use_parent: in_parent.is_some_and(|is_used| is_used || is_likely_writable) })
+    let may_use_parent = in_parent.is_some_and(|is_used| is_used || is_likely_writable);
+    Ok(Target { is_file: false, may_be_file: !exists, may_use_parent })
 }
 
 fn writable(directory: &Path) -> Result<(), Errno> {
@@ -115,7 +119,8 @@ fn folder(path: &Path) -> Result<Target, String> {
     let has_room =
         |parent: &Path| writable(parent).is_ok() && parent.metadata().is_ok_and(|above| above.dev() == found.dev());
     let parent = path.parent().filter(|parent| parent.parent().is_some() && !is_home(path));
-    Ok(Target { is_file, may_use_parent: parent.is_some_and(|parent| nearest != path || has_room(parent)) })
+    let may_use_parent = parent.is_some_and(|parent| nearest != path || has_room(parent));
+    Ok(Target { is_file, may_be_file: nearest != path, may_use_parent })
 }
 
 #[cfg(test)]

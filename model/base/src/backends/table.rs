@@ -12,6 +12,8 @@ pub const ALL: &[Backend] = &[FILE, S3, OSS, GS, AZBLOB, ABFS, COS, OBS, SFTP, H
 
 /// The option of an S3 source with the URL of the SQS queue that has its notifications.
 pub const QUEUE_OPTION: &str = "sqs_queue";
+/// The option that gives a source which is a single file another name in its dataset.
+pub const FILE_NAME_OPTION: &str = "file_name";
 /// The servers of clouds whose bucket names are global, whatever the region's address.
 pub(crate) const AWS_SERVER: &str = "amazonaws.com";
 pub(crate) const GOOGLE_SERVER: &str = "storage.googleapis.com";
@@ -60,6 +62,7 @@ const S3_PROTOCOL: &[BackendOption] = &[
     secret("sse_customer_key"),
     plain("storage_class"),
     plain("metadata"),
+    plain(FILE_NAME_OPTION),
 ];
 
 /// Options of Datasets that were written for other engines, and `sharedOptions` that are meant for other mounts.
@@ -96,7 +99,7 @@ pub const FILE: Backend = Backend {
     authority: Authority::None,
     writes: Writes::Ranges,
     capabilities: Capabilities { content_tags: ContentTags::All, is_local: true, ..Capabilities::TREE },
-    option_groups: &[&[plain("skip_unsupported")]],
+    option_groups: &[&[plain("skip_unsupported"), plain(FILE_NAME_OPTION)]],
     other_options: OtherOptions::Ignored,
     feature: None,
     store: None,
@@ -320,6 +323,7 @@ pub const SFTP: Backend = Backend {
         secret("private_key_passphrase"),
         secret_everywhere("password"),
         plain("skip_unsupported"),
+        plain(FILE_NAME_OPTION),
     ]],
     other_options: FOR_OTHERS,
     feature: Some("scheme-sftp"),

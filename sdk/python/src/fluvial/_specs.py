@@ -90,9 +90,15 @@ def as_arguments(given: Places) -> list[str]:
     """Converts names, objects and locations to arguments for the CLI."""
     many = given if isinstance(given, Iterable) and not isinstance(given, str) else [given]
     return [
-        location_uri(one) if isinstance(one, str | os.PathLike) and is_location(one) else dataset_reference(one)
+        _as_written(one) if isinstance(one, str | os.PathLike) and is_location(one) else dataset_reference(one)
         for one in many
     ]
+
+
+def _as_written(location: StrPath) -> str:
+    """The URI of a location with its final slash, which makes a target a directory even if it is named like a file."""
+    uri = location_uri(location)
+    return f"{uri}/" if os.fspath(location).endswith("/") and not uri.endswith("/") else uri
 
 
 class Backend:

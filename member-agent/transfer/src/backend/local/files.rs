@@ -27,6 +27,8 @@ pub(super) struct Inner {
     pub(super) root: PathBuf,
     /// For a copy target: the final path after commit.
     pub(super) visible: Option<PathBuf>,
+    /// If the root is a file: the name to show in place of its own.
+    pub(super) file_name: Option<RelativePath>,
     /// Tracks the blocking calls in progress, which continue even if their future is dropped.
     pub(super) calls: Calls,
     /// Whether listings leave out what a dataset cannot hold, instead of failing.
@@ -57,7 +59,10 @@ pub(super) struct View {
 
 impl Inner {
     pub(super) fn full(&self, path: &RelativePath) -> PathBuf {
-        let is_own_name = self.root.file_name().is_some_and(|name| name == path.as_str());
+        let is_own_name = match &self.file_name {
+            Some(name) => name == path,
+            None => self.root.file_name().is_some_and(|name| name == path.as_str()),
+        };
         if path.is_root() || (is_own_name && self.single_file().is_some()) {
             self.root.clone()
         } else {
@@ -67,7 +72,7 @@ impl Inner {
 
     /// The name of the only entry, if the root is a file and not a directory.
     pub(super) fn single_file(&self) -> Option<RelativePath> {
-        let name = RelativePath::parse(self.root.file_name()?.to_str()?).ok()?;
+        let name = self.file_name.clone().or_else(|| RelativePath::parse(self.root.file_name()?.to_str()?).ok())?;
         let follows = self.view.follows_links_within.is_some();
         let metadata = if follows { self.root.metadata() } else { self.root.symlink_metadata() };
         (self.visible.is_none() && metadata.ok()?.is_file()).then_some(name)

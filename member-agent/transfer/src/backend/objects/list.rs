@@ -81,6 +81,7 @@ impl Objects {
     pub(crate) async fn single_object(&self) -> Result<Option<RelativePath>, TransferError> {
         let key = self.client.prefix.trim_end_matches('/');
         let name = key.rsplit('/').next().and_then(|name| RelativePath::parse(name).ok());
+        let name = self.file_name.clone().or(name);
         let (Some(single), Some(name)) = (&self.single, name) else { return Ok(None) };
         if !single.load(Ordering::Relaxed) {
             if !self.is_empty().await? {
@@ -98,7 +99,8 @@ impl Objects {
 
     pub(super) async fn key_to_read(&self, path: &RelativePath) -> Result<String, TransferError> {
         let own = self.client.prefix.trim_end_matches('/');
-        let is_own_name = own.rsplit('/').next() == Some(path.as_str());
+        let name = self.file_name.as_ref().map(RelativePath::as_str).or(own.rsplit('/').next());
+        let is_own_name = name == Some(path.as_str());
         Ok(if is_own_name && self.single_object().await?.is_some() { own.to_owned() } else { self.key(path) })
     }
 

@@ -85,6 +85,7 @@ impl Objects {
             failed_part_copies: Default::default(),
             prefers_crc: AtomicBool::new(false),
             single: None,
+            file_name: location.file_name()?,
             has_listed_metadata: location.has_listed_metadata()?,
             charged_bytes: AtomicU64::new(0),
             listed_classes: Default::default(),
