@@ -6,7 +6,9 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 use super::context::{Next, State, failure};
 use super::running::interrupt_mirror;
 use super::start::{self, Request};
-use super::{accounts, buckets, cheapest, follow, location, location_sync, preconditions, protection, rules, selection};
+use super::{
+    accounts, buckets, cheapest, follow, location, location_sync, preconditions, protection, rules, selection,
+};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::operation::RequestedScan;
