@@ -183,7 +183,7 @@ impl Objects {
     /// Whether an object has the metadata of a copied file. The marker that a copy writes for a directory has no time.
     pub(crate) async fn is_copied_key(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let object = unless_refused(self.service.stat(&self.key(path)).await)?;
-        Ok(object.is_some_and(|object| object.mtime.is_some() && object.permissions().is_some()))
+        Ok(object.is_some_and(|object| object.mtime.is_some() && object.mode.is_some()))
     }
 
     /// Why no request reaches a listed raw key, if it has `.` or `..` as a component and that is so.
