@@ -50,7 +50,12 @@ class Fleet:
         command = [str(self.program), *arguments]
         try:
             done = subprocess.run(
-                command, env=self.env, stdin=subprocess.DEVNULL, capture_output=True, timeout=2 * PATIENCE
+                command,
+                env=self.env,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                timeout=2 * PATIENCE,
+                umask=self.umask,
             )
         except subprocess.TimeoutExpired as error:
             raise SetupError(f"`fluvial {' '.join(arguments)}` did not end") from error

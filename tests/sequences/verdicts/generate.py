@@ -33,6 +33,8 @@ PAIRS = {
     ("plain", "minio"): 1,
     ("plain", "plain"): 6,
 }
+# A sequence tries these once, or it would copy nothing.
+REFUSED_FILTERS = ("nothing", "exception-as-in-aws", "exception-as-in-rsync")
 DATASET_FILTERS = [name for name, one in FILTERS.items() if not one.is_ambiguous and name != "nothing"]
 
 
@@ -92,7 +94,10 @@ class Storyteller:
         if self.chance(0.15):
             self.filter = self.any_filter()
         flags = self.flags((self.removal(), 1), ("--verify=read-back", 0.1))
-        return Sync(self.filter, flags.strip(), *self.mishap(0.3))
+        step = Sync(self.filter, flags.strip(), *self.mishap(0.3))
+        if self.filter in REFUSED_FILTERS:
+            self.filter = ""
+        return step
 
     def again(self) -> Iterator[Step]:
         yield from self.edits()
@@ -108,7 +113,7 @@ class Storyteller:
     def compare(self) -> Iterator[Step]:
         if self.chance(0.4):
             yield from self.edits()
-        yield Compare(self.layout.dataset_filter or self.filter)
+        yield Compare(self.layout.dataset_filter or self.filter, self.chance(0.25))
 
     def follow(self) -> Iterator[Step]:
         # A follower counts its removals over hours, which the oracle does not know.

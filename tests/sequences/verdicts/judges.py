@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ..processes import SetupError
-from .places import Entries, Entry, Folder, Place, clashes, fits_a_folder, parents
+from .places import Entries, Entry, Folder, Place, clashes, fits_a_folder, is_text, parents
 
 # What stores answer for an object that was written without a type.
 NO_TYPE = ("binary/octet-stream", "application/octet-stream")
@@ -161,6 +161,8 @@ class Comparison:
             return
         if original.kind != "link" and None not in (original.mode, copy.mode) and original.mode != copy.mode:
             yield Difference(path, "mode")
+        if original.has_other_names:
+            yield Difference(path, "hard link")
         if original.kind == "file" and original.mtime_ns not in (None, copy.mtime_ns):
             yield Difference(path, "time")
         for name in set() if self.from_folder else original.attributes.keys() | copy.attributes.keys():
@@ -168,10 +170,18 @@ class Comparison:
             if value != copy.attributes.get(name) and not (self.to_folder and value in NO_TYPE):
                 yield Difference(path, "attribute", name)
 
+    def is_key_without_file(self, path: str) -> bool:
+        """Whether the source has this key, and no folder could have it as a file."""
+        return not self.from_folder and (path.endswith("/") or not fits_a_folder(path) or clashes(path, self.source))
+
+    def counted(self, entries: Entries) -> Entries:
+        """Directories are not counted, but between buckets a marker is an object like any other."""
+        return {path: entry for path, entry in entries.items() if self.is_between_buckets or entry.kind != "directory"}
+
     def cannot_be_copied(self, path: str, target: Place, keeps_outer_links: bool) -> bool:
         """Whether the target has no way to hold this entry of the source."""
         entry = self.source[path]
-        if entry.kind in ("fifo", "socket") or any("\udc80" <= character <= "\udcff" for character in path):
+        if entry.kind in ("fifo", "socket") or not is_text(path):
             return True
         if entry.kind == "link":
             destination = os.path.normpath(os.path.join(os.path.dirname(path), os.fsdecode(entry.body)))

@@ -1,10 +1,12 @@
-"""The differences that a result need not mention, because the manual says so. There are no other exceptions."""
+"""What Fluvial need not do or mention, because the manual says so. There are no other exceptions."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from .judges import Difference
-from .places import Entry
+from .judges import Comparison, Difference
+from .places import Entry, is_text
+
+DIRECTORY_TYPE = "application/x-directory"
 
 
 @dataclass(frozen=True)
@@ -16,9 +18,11 @@ class Case:
     is_retagged: bool
     # Another tool wrote the object at the target, and Fluvial has not written it since.
     is_taken_over: bool
-    # The writer added the file while this pass of a one-time sync was running.
+    # The writer added the file during the command, and no cutover has switched.
     is_racing: bool
     is_in_folder: bool
+    # The target has a directory of this name.
+    has_directory: bool
 
     def differs_in(self, *kinds: str) -> bool:
         return self.difference.kind in kinds
@@ -27,10 +31,14 @@ class Case:
         original = self.original and self.original.mode
         return bool(original and self.copy and self.copy.mode == original & ~0o6000 and self.copy.kind == "file")
 
+    def is_marker_by_type(self) -> bool:
+        original = self.original
+        is_marker = original and not original.body and original.attributes.get("ContentType") == DIRECTORY_TYPE
+        return bool(is_marker and self.is_in_folder and self.has_directory)
+
 
 LIMITS: dict[str, Callable[[Case], bool]] = {
     # docs/reference/backends.md, "What a copy keeps"
-    "hard links become separate files": lambda case: case.differs_in("hard link"),
     "times of directories and links": lambda case: (
         case.differs_in("time") and case.original is not None and case.original.kind != "file"
     ),
@@ -43,10 +51,22 @@ LIMITS: dict[str, Callable[[Case], bool]] = {
     "metadata of an object that was taken over": lambda case: (
         case.differs_in("attribute", "mode", "time") and case.is_taken_over
     ),
+    # docs/semantics/sync.md, "Keys between buckets"
+    "Hadoop's marker becomes a directory": lambda case: case.differs_in("missing") and case.is_marker_by_type(),
     # docs/semantics/migrations.md, "source-changed"
-    "written during a one-time sync": lambda case: case.differs_in("missing") and case.is_racing,
+    "written during the pass": lambda case: case.differs_in("missing") and case.is_racing,
 }
 
 
 def limit_of(case: Case) -> str | None:
     return next((name for name, applies in LIMITS.items() if applies(case)), None)
+
+
+def survives_a_mirror(path: str, entry: Entry) -> bool:
+    """What `--delete-foreign` reports in place of removing it (docs/semantics/sync.md, "Removals")."""
+    return entry.kind in ("fifo", "socket") or not is_text(path)
+
+
+def is_verified(path: str, now: Comparison) -> bool:
+    """Whether the verification of a copy checks this entry (docs/semantics/sync.md, "Keys between buckets")."""
+    return not now.is_key_without_file(path)

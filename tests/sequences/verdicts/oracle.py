@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 from ..world import ViolationError
 from .judges import Comparison, Difference
-from .limits import Case, limit_of
+from .limits import Case, is_verified, limit_of, survives_a_mirror
 from .pair import SECRET, Options, Outcome, Pair, Row
-from .places import Entries, clashes, fits_a_folder, parents
+from .places import Entries, clashes, fits_a_folder, is_text, parents
 
 Violations = Iterator[ViolationError]
 BARE_VERDICT = re.compile("(is up to date|are equal)(?!, except)")
@@ -31,9 +31,7 @@ def broken(rule: str, found: Iterable[object], remark: str = "") -> Violations:
 
 def as_reported(path: str) -> str:
     """A report escapes the bytes of a name that is not UTF-8."""
-    names = [os.fsencode(name) for name in path.split("/")]
-    is_text = [name.decode(errors="ignore").encode() == name for name in names]
-    return "/".join(name.decode() if ok else repr(name)[2:-1] for name, ok in zip(names, is_text, strict=True))
+    return "/".join(name if is_text(name) else repr(os.fsencode(name))[2:-1] for name in path.split("/"))
 
 
 def covers(row: Row, path: str) -> bool:
@@ -72,6 +70,7 @@ class Pass:
     written: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
+        self.has_switched = self.command == "cutover" and self.outcome.ok
         self.before = self.pair.target_entries
         self.now = Comparison(self.pair.source, self.pair.target, self.options.selection)
         self.limits = {difference: limit_of(self._case(difference)) for difference in self.now.differences}
@@ -90,8 +89,9 @@ class Pass:
             copy,
             is_retagged=path in self.pair.retagged and not self.options.has("--read-source"),
             is_taken_over=is_foreign and not self.now.to_folder and not self.options.has("--read-source"),
-            is_racing=self.command == "sync" and path in self.written,
+            is_racing=path in self.written and not self.has_switched,
             is_in_folder=self.now.to_folder,
+            has_directory=f"{path}/" in self.now.target,
         )
 
     def of_kind(self, *kinds: str) -> list[Difference]:
@@ -122,7 +122,8 @@ class Pass:
             pair.retagged &= {one.path for one in self.now.differences} | self.now.source.keys() - self.now.selected
             pair.tally.add("differences in a report", *(difference.kind for difference in self.differences))
             pair.tally.add("documented limits", *(limit for limit in self.limits.values() if limit))
-            pair.copied = equal if self.outcome.ok and not self.written else None
+            verified = {path: entry for path, entry in equal.items() if is_verified(path, self.now)}
+            pair.copied = verified if self.outcome.ok and not self.written else None
         elif self.outcome.reason:
             pair.copied = None
 
@@ -141,9 +142,15 @@ class Pass:
         for kind in sorted({difference.kind for difference in self.differences}):
             unreported = [one for one in self.of_kind(kind) if not is_reported(one, self.outcome.rows, self.now)]
             yield from broken(f"every difference is in the report ({kind})", unreported, said)
+        if self.outcome.ok and self.command != "cutover":
+            listed = self.pair.listed_in_sql()
+            reported = [one for one in self.differences if is_reported(one, self.outcome.rows, self.now)]
+            yield from broken(
+                "SQL lists the report", [one for one in reported if not is_reported(one, listed, self.now)]
+            )
         if self.outcome.ok and not self._has_reservation():
             yield from broken("a result without a reservation means no difference", self.differences, said)
-        if self.command == "cutover" and not self.options.has("--allow-left-out") and self.outcome.ok:
+        if self.has_switched and not self.options.has("--allow-left-out"):
             yield from broken("a cutover leaves nothing behind unasked", self.of_kind("missing", "contents"), said)
 
     def _check_rows(self) -> Violations:
@@ -153,25 +160,27 @@ class Pass:
             if row.reason in ("MetadataDropped", "Unsupported"):
                 # A directory that could not be entered is reported even if the filter selects nothing in it.
                 absent = self.now.source.keys() - self.now.target.keys() if row.reason == "Unsupported" else set()
-                return any(covers(row, path) for path in absent | {one.path for one in self.now.differences})
+                # rsync names all but one of a file's names.
+                linked = {path for path, entry in self.wanted.items() if entry.has_other_names}
+                return any(covers(row, path) for path in absent | linked | {one.path for one in self.now.differences})
             return True
 
         yield from broken("a row ends when its entry is mended", [row for row in self.outcome.rows if not is_true(row)])
 
     def _check_account(self) -> Violations:
         # A writer's files may have come before or after the listing.
-        if self.written and self.command == "sync":
+        if self.written and not self.has_switched:
             return
         account = self.outcome.status.get("account", {})
 
         def total(*classes: str) -> int:
             return sum(account.get(name, 0) for name in classes)
 
-        source = files(self.wanted)
+        source = self.now.counted(self.wanted)
         lacking = {difference.path for difference in self.of_kind("missing", "contents")} & source.keys()
         expected = {
             ("source",): len(source),
-            ("target",): len(files(self.now.target)),
+            ("target",): len(self.now.counted(self.now.target)),
             ("equal", "copied"): len(source) - len(lacking),
             ("leftOut", "failed"): len(lacking),
         }
@@ -182,7 +191,7 @@ class Pass:
 
     def _may_lack(self, path: str) -> bool:
         pair = self.pair
-        keeps_outer_links = self.command in ("sync", "follower") and not pair.layout.named
+        keeps_outer_links = not pair.layout.named
         if self.now.cannot_be_copied(path, pair.target, keeps_outer_links):
             return True
         if pair.target_server and path.endswith(tuple(pair.target_server.refused_keys)):
@@ -198,7 +207,7 @@ class Pass:
             for other, entry in self.now.target.items()
             if other not in self.now.selected
             or self.options.has("--no-delete")
-            or (other in pair.foreign and not removes_all)
+            or (other in pair.foreign and (not removes_all or survives_a_mirror(other, entry)))
         }
         return is_tree and clashes(path, staying)
 
@@ -228,7 +237,9 @@ class Pass:
             return
         is_mirror = self.options.has("--delete-foreign")
         staying = [path for path in self.now.target if path not in self.now.selected]
-        staying += [] if is_mirror else self.pair.foreign
+        staying += [
+            path for path, entry in self.pair.foreign.items() if not is_mirror or survives_a_mirror(path, entry)
+        ]
         # What the target has at the path of an entry that is left out stays there.
         left_out = {difference.path.removesuffix("/") for difference in self.of_kind("missing", "contents")}
 
@@ -298,9 +309,10 @@ class Pass:
         if not files(self.wanted) or all(map(self._may_lack, files(self.wanted))):
             return True
         extra = [path for path in files(self.now.target) if path in self.now.selected and path not in self.wanted]
-        is_damage = bool(extra or lacking) and "looks like damage" in self.outcome.message
+        if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
+            return True
         causes = {
-            "": options.selection.is_ambiguous or (self.command == "rule" and (is_damage or bool(self.pair.foreign))),
+            "": options.selection.is_ambiguous or (self.command == "rule" and bool(self.pair.foreign)),
             "Incomplete": bool(lacking) or any(not fits_a_folder(path) for path in self.wanted),
             "LeftOut": bool(lacking) and not options.has("--allow-left-out"),
             "TooManyDeletions": len(extra) > (options.max_delete or 0) and not options.has("--no-delete"),

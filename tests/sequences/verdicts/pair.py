@@ -178,6 +178,10 @@ class Pair:
         rows = json.loads(self.fleet.must("op", "report", name, "--output=json"))
         return [Row(row["path"], row["reason"], row["message"]) for row in rows]
 
+    def listed_in_sql(self) -> list[Row]:
+        result = self.fleet.run("query", "--output=json", "select path, reason from copy_entries")
+        return [Row(row["path"], row["reason"]) for row in json.loads(result.output)] if result.ok else []
+
     def outcome(self, name: str, result: Result | None = None) -> Outcome:
         """Without a result, it is that of the last pass of an operation that goes on."""
         status = self.status(name)

@@ -45,6 +45,7 @@ class Entry:
     attributes: dict[str, str] = field(default_factory=dict)
     # Changes when the entry is written again.
     stamp: str = field(default="", compare=False)
+    has_other_names: bool = field(default=False, compare=False)
 
     @property
     def contents(self) -> tuple[str, bytes]:
@@ -60,6 +61,11 @@ Entries = dict[str, Entry]
 
 def parents(path: str) -> list[str]:
     return [path[: end + 1] for end, character in enumerate(path[:-1]) if character == "/"]
+
+
+def is_text(path: str) -> bool:
+    """Whether the name is UTF-8."""
+    return not any("\udc80" <= character <= "\udcff" for character in path)
 
 
 def fits_a_folder(path: str) -> bool:
@@ -151,7 +157,14 @@ def _read_entry(file: Path) -> Entry:
     kind = kinds.get(stat.S_IFMT(status.st_mode), "socket")
     body = file.read_bytes() if kind == "file" else os.fsencode(os.readlink(file)) if kind == "link" else b""
     mtime_ns = status.st_mtime_ns if kind == "file" else None
-    return Entry(kind, body, stat.S_IMODE(status.st_mode), mtime_ns, stamp=str(status.st_ino))
+    return Entry(
+        kind,
+        body,
+        stat.S_IMODE(status.st_mode),
+        mtime_ns,
+        stamp=str(status.st_ino),
+        has_other_names=kind == "file" and status.st_nlink > 1,
+    )
 
 
 def connect(server: Minio | PlainS3) -> Any:

@@ -235,12 +235,14 @@ class Compare(Step):
     """`verify A B`, which compares files and links, but not their attributes."""
 
     filter: str = ""
+    allow_left_out: bool = False
 
     def run(self, session: Session) -> str:
         pair = session.pair
         require(pair.has_started and not pair.is_followed and pair.target_entries)
         selection = FILTERS[self.filter]
-        result = pair.fleet.run("verify", pair.source.uri, pair.target.uri, *pair.access(), *selection.flags)
+        flags = [*pair.access(), *selection.flags, *["--allow-left-out"] * self.allow_left_out]
+        result = pair.fleet.run("verify", pair.source.uri, pair.target.uri, *flags)
         now = Comparison(pair.source, pair.target, selection)
         differences = [one for one in now.differences if one.kind in ("missing", "contents", "extra")]
         # Directories are not compared, but between buckets a marker is an object.
@@ -250,7 +252,11 @@ class Compare(Step):
         has_compared = re.search(r"^\d+ equal, ", result.output.decode(), re.MULTILINE)
         is_empty = not files(now.source).keys() & now.selected
         if result.ok:
-            session.check(broken("a comparison fails if the target lacks a file", lacking, result.message))
+            allowed = [
+                one for one in lacking if self.allow_left_out and now.cannot_be_copied(one.path, pair.target, True)
+            ]
+            unasked = [difference for difference in lacking if difference not in allowed]
+            session.check(broken("a comparison fails if the target lacks a file", unasked, result.message))
         elif not (is_empty or (lacking if has_compared else selection.is_ambiguous)):
             session.check([ViolationError("a comparison of equal places succeeds", result.said)])
         if has_compared:
