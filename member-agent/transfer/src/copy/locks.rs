@@ -157,6 +157,16 @@ async fn lock_or_report(shared: &Shared, row: &Listed, may_be_locked: bool) -> R
     shared.report(&row.path, reason, &format!("its locks were not kept: {}", chain(&why))).map(|()| false)
 }
 
+/// Reports a difference in an object's locks or class, and keeps what the report says about the object already.
+fn report_difference(shared: &Shared, path: &RelativePath, why: &str) -> Result<(), TransferError> {
+    let Some(earlier) = shared.listing.row_of(path.as_str())? else {
+        return shared.report(path, FileReason::MetadataDropped, why);
+    };
+    // A row that only tells how the object was copied would not count as a difference.
+    let reason = if earlier.reason.is_left_out() { earlier.reason } else { FileReason::MetadataDropped };
+    shared.report(path, reason, &format!("{}; {why}", earlier.message))
+}
+
 /// Returns whether the object got a lock. `may_be_locked` says whether the target's bucket can have locks.
 async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
     let Some(done) = shared.journal.done_file(&shared.job.id, &row.path)? else { return Ok(false) };
@@ -173,7 +183,7 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
             return Ok(());
         };
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
-        shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))
+        report_difference(shared, &row.path, &why)
     };
     if lacks(&Locks::default()).is_empty() && wanted_class.is_none() {
         if may_be_locked {
@@ -193,7 +203,7 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
         && !shared.listing.row_of(row.path.as_str())?.is_some_and(|file| file.message.contains(class.as_str()))
     {
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");
-        shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::MetadataDropped, why))?;
+        report_difference(shared, &row.path, &why)?;
     }
     let missing = lacks(&present.locks);
     if missing.is_empty() {
