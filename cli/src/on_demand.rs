@@ -152,7 +152,6 @@ impl ProcessSettings {
             .filter(|(name, value)| PROXY_VARIABLES.contains(&name.as_str()) && !value.is_empty())
             .collect();
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let umask = status.lines().find_map(|line| line.strip_prefix("Umask:"))?;
-        Some(Self { proxies, umask: u32::from_str_radix(umask.trim(), 8).ok()? })
+        Some(Self { proxies, umask: fluvial_model::modes::umask_in_status(&status)? })
     }
 }

@@ -58,6 +58,7 @@ impl Bed {
             secrets: BTreeMap::new(),
             filter: Default::default(),
             is_home: false,
+            keeps_links: false,
             folder_access: Default::default(),
             identity: None,
             version: None,

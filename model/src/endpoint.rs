@@ -41,6 +41,9 @@ pub struct Endpoint {
     /// Whether the location is a copy in a directory, rather than a user's source.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_home: bool,
+    /// Whether links that are absolute or leave the tree are listed like any other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_links: bool,
     /// For a copy: the kept version to show instead of the copy's own files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<Box<KeptVersion>>,
@@ -135,7 +138,18 @@ impl Endpoint {
     #[must_use]
     pub fn new(uri: Uri) -> Self {
         let (path, options, secrets, filter, folder_access) = Default::default();
-        Self { path, uri, options, secrets, filter, is_home: false, version: None, identity: None, folder_access }
+        Self {
+            path,
+            uri,
+            options,
+            secrets,
+            filter,
+            is_home: false,
+            keeps_links: false,
+            version: None,
+            identity: None,
+            folder_access,
+        }
     }
 
     /// Records which folders the endpoint may access. This has no effect on an endpoint that cannot name a path on the
@@ -284,6 +298,7 @@ pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
         secrets: secrets(uri.scheme(), &storage.spec.encrypt_options, "default", false),
         filter: Default::default(),
         is_home: false,
+        keeps_links: false,
         folder_access: Default::default(),
         version: None,
         identity: Identity::of_storage(storage, &uri),
@@ -314,6 +329,7 @@ pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
         filter: mount.filter(),
         identity: Identity::asked(&uri, &mount.options, || source_borrower(&dataset.metadata, dataset)),
         is_home: false,
+        keeps_links: !uri.is_object_store() && fluvial_kinds::locations::is_registered(&dataset.metadata),
         folder_access: Default::default(),
         version: None,
         uri,

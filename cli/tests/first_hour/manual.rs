@@ -147,6 +147,14 @@ fn the_habits_of_rsync_rclone_and_the_aws_cli_work_or_are_refused() {
     run_with_buckets(read("cli/tests/first_hour/habits.sh"));
 }
 
+// Promise: sync/delete-foreign
+// Promise: sync/links
+// Promise: sync/unstated-modes
+#[test]
+fn folders_keep_their_links_and_modes_and_can_be_mirrored_exactly() {
+    run_with_buckets(read("cli/tests/first_hour/folders.sh"));
+}
+
 #[test]
 fn each_command_brings_its_own_server_and_identity() {
     let live = Minio::start();

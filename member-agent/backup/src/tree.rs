@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Selection};
 use fluvial_transfer::TransferError;
-use fluvial_transfer::backend::check_link;
+use fluvial_transfer::backend::check_link_target;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{IndexedFullStatus, TreeId, jiff};
 
@@ -67,7 +67,7 @@ pub(crate) fn entry_of(
         NodeType::Symlink { .. } => {
             let target =
                 node.node_type.to_link().to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
-            check_link(path, target).map_err(|why| refuse(&why))?;
+            check_link_target(target).map_err(|why| refuse(&why))?;
             Ok(Entry::Symlink { target: target.to_owned() })
         }
         NodeType::Fifo => Err(refuse("it is a fifo")),

@@ -478,6 +478,7 @@ impl Nodes {
                 address: known.report.address.clone(),
                 capacity_bytes,
                 filters,
+                keeps_links: known.report.supports(features::EXACT_MIRRORS),
                 ..Node::default()
             }
         };

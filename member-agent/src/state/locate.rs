@@ -58,6 +58,7 @@ pub fn location_for(
         Location { options: endpoint.options.clone(), context: context.clone(), ..Location::new(uri.clone()) };
     location.selection.filter.clone_from(&endpoint.filter);
     location.selection.is_home = endpoint.is_home;
+    location.selection.keeps_links = endpoint.keeps_links;
     location.selection.version = endpoint.version.as_ref().map(|version| (version.root, version.area.to_string()));
     location.selection.is_damaged = endpoint.version.as_ref().is_some_and(|version| version.is_damaged);
     for (option, reference) in &endpoint.secrets {
@@ -207,6 +208,7 @@ mod tests {
             secrets: BTreeMap::from([("access_key_id".to_owned(), reference)]),
             filter: Default::default(),
             is_home: false,
+            keeps_links: false,
             folder_access: Default::default(),
             identity: None,
             version: None,

@@ -45,10 +45,11 @@ use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::sync::mpsc;
 
-pub use self::attributes::Attributes;
+pub use self::attributes::{Attributes, HasMode};
 pub use self::download::Download;
 pub use self::types::{
-    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, is_md5_tag, written_mode,
+    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, check_link_target, is_md5_tag,
+    written_mode,
 };
 pub(crate) use self::types::{PROBE, if_present, owners_table};
 use crate::TransferError;

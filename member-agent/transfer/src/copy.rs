@@ -32,6 +32,7 @@ mod leased;
 mod listings;
 mod live_tables;
 mod locks;
+mod modes;
 mod nodes;
 mod obstacles;
 mod owners;

@@ -288,7 +288,7 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
         (
             "absolute",
             &|root| symlink("/etc/passwd", root.join("l")).unwrap(),
-            "\"l\" cannot be part of a dataset: the link points outside the tree, to \"/etc/passwd\"",
+            "\"l\" cannot be part of a dataset: the link is absolute, so in a copy it points outside the tree, to \"/etc/passwd\"",
         ),
         (
             "up",

@@ -77,8 +77,8 @@ async fn entries_of_others_are_neither_followed_nor_removed() {
         backend.set_directory_mode(&name, 0o700).await.unwrap_err();
     }
     assert_eq!(describe(&bench.path("")), before);
-    assert_eq!(listed(&*backend, Detail::Full).await.len(), 4);
-    assert_eq!(backend.take_skipped()[0].path, "link");
+    assert_eq!(listed(&*backend, Detail::Full).await.len(), 5, "the link is listed, and nothing behind it");
+    assert!(backend.take_skipped().is_empty());
 }
 
 #[test]

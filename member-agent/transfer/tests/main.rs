@@ -13,6 +13,7 @@ mod credentials;
 mod directories;
 mod downloads;
 mod faults;
+mod folders;
 mod gate;
 mod hf;
 mod in_place;

@@ -33,8 +33,7 @@ fn labelled(with_tags: bool) -> Attributes {
         content_language: Some("de".into()),
         metadata: map(&[("origin", "camera 7, left")]),
         tags: map(if with_tags { &[("team", "vision/a b"), ("stage", "raw")] } else { &[] }),
-        storage_class: None,
-        unread: None,
+        ..Attributes::default()
     }
 }
 

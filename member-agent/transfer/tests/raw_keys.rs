@@ -132,6 +132,22 @@ fn sorted(keys: impl IntoIterator<Item = impl Into<String>>) -> Vec<String> {
     keys
 }
 
+// Promise: sync/delete-foreign
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exact_mirror_loses_foreign_keys_of_every_kind() {
+    let mut buckets = Buckets::sample();
+    buckets.old.selection.filter.exclude.push("*.log".to_owned());
+    for key in ["theirs/", "theirs/file", "theirs//file", "/lead", "logs/", "a", "kept//a.log"] {
+        buckets.put(&format!("new/{key}"), if key.ends_with('/') { b"" } else { b"theirs" });
+    }
+    let rules = MirrorRules { delete_foreign: true, is_exact: true, ..MirrorRules::unlimited() };
+    let report = buckets.run(with_rules(buckets.pass(None), rules)).await;
+    assert_eq!(buckets.reported(&report.files, FileReason::Foreign).len(), 1);
+    assert!(buckets.keys("new/").contains(&"kept//a.log".to_owned()));
+    buckets.remove("new/kept//a.log");
+    buckets.assert_equal();
+}
+
 fn with_rules(job: CopyJob, rules: MirrorRules) -> CopyJob {
     let Mode::Mirror { previous, .. } = job.mode else { panic!("the job is no mirror") };
     CopyJob { mode: Mode::Mirror { previous, rules }, ..job }

@@ -24,6 +24,7 @@ pub mod incarnation;
 pub mod limits;
 pub mod manifest;
 pub mod memory;
+pub mod modes;
 pub mod old_messages;
 pub mod own_names;
 pub mod owner;

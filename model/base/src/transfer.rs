@@ -86,7 +86,7 @@ pub struct Changes {
     /// Files inside tables and marked directories that the source lacks and Fluvial did not write.
     #[serde(skip_serializing_if = "is_zero")]
     pub foreign_in_tables: u64,
-    /// The files inside tables and marked directories that Fluvial did not write, and that the pass removes.
+    /// The files that Fluvial did not write, and that the pass removes.
     #[serde(skip_serializing_if = "is_zero")]
     pub removed_foreign: u64,
     /// The tables to which nothing is written, because they have a commit that Fluvial did not write.
@@ -99,16 +99,32 @@ const fn is_zero(count: &u64) -> bool {
 }
 
 impl Changes {
-    /// Whether more files are removed than `max_delete` allows. The default limit is half of the previous files.
+    /// Whether more files are removed than `max_delete` allows. The default limit is half of [`Self::files_before`].
     #[must_use]
     pub fn removes_too_many(&self, max_delete: Option<u64>) -> bool {
-        self.lost() > max_delete.unwrap_or(self.previous_files.saturating_sub(self.vacuumed) / 2)
+        self.lost() > max_delete.unwrap_or(self.files_before().saturating_sub(self.vacuumed) / 2)
     }
 
     /// The number of removals that count against the limit on deletions.
     #[must_use]
     pub const fn lost(&self) -> u64 {
-        self.removed.saturating_sub(self.vacuumed)
+        self.all_removed().saturating_sub(self.vacuumed)
+    }
+
+    /// The number of removed files, whoever wrote them.
+    #[must_use]
+    pub const fn all_removed(&self) -> u64 {
+        self.removed.saturating_add(self.removed_foreign)
+    }
+
+    /// The number of files that the removals are measured against: those of the copy or, if other people's files are
+    /// removed too, all that the target had.
+    #[must_use]
+    pub const fn files_before(&self) -> u64 {
+        if self.removed_foreign == 0 {
+            return self.previous_files;
+        }
+        self.all_removed() + self.changed + self.renamed + self.compared + self.unchanged
     }
 
     /// The number of files that the source has.
@@ -145,6 +161,9 @@ pub struct MirrorRules {
     /// Files that Fluvial did not write are removed from tables and marked directories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
+    /// With `delete_foreign`, they are removed everywhere else too. Hubs of earlier releases never ask for that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_exact: bool,
     /// If a table in the mirror has commits that Fluvial did not write, stop only if the source has something to add to
     /// that table.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -190,7 +209,7 @@ impl MirrorRules {
     #[must_use]
     pub fn refusal(&self, plan: &Changes) -> Option<Refusal> {
         let staying = plan.added + plan.changed + plan.renamed + plan.compared + plan.unchanged;
-        if plan.removed > 0 && plan.removed >= plan.previous_files && staying == 0 {
+        if plan.all_removed() > 0 && plan.all_removed() >= plan.files_before() && staying == 0 {
             if !self.allow_empty {
                 return Some(Refusal::EmptySource);
             } else if self.max_delete.is_none() {
@@ -212,7 +231,7 @@ impl MirrorRules {
     pub fn with_recent(&self, plan: &Changes) -> Changes {
         Changes {
             removed: self.recently_removed.saturating_add(plan.lost()).saturating_sub(plan.added),
-            previous_files: self.recently_removed.saturating_add(plan.previous_files),
+            previous_files: self.recently_removed.saturating_add(plan.files_before()),
             ..Changes::default()
         }
     }
@@ -341,6 +360,16 @@ mod tests {
             ),
             (none, Changes { vacuumed: 8, ..plan(9, 0) }, None),
             (none, Changes { vacuumed: 4, ..plan(9, 0) }, Some(TooManyDeletions)),
+            (none, Changes { removed_foreign: 10, ..plan(0, 0) }, None),
+            (none, Changes { removed_foreign: 9, ..plan(2, 0) }, Some(TooManyDeletions)),
+            (none, Changes { removed_foreign: 3, compared: 3, ..Changes::default() }, None),
+            (none, Changes { removed_foreign: 3, added: 9, ..Changes::default() }, Some(TooManyDeletions)),
+            (none, Changes { removed_foreign: 3, ..Changes::default() }, Some(EmptySource)),
+            (
+                MirrorRules { max_delete: Some(2), ..none },
+                Changes { removed_foreign: 2, ..plan(1, 0) },
+                Some(TooManyDeletions),
+            ),
             (none, foreign, None),
             (MirrorRules { keep_foreign: true, ..none }, foreign, Some(ForeignFiles)),
         ] {

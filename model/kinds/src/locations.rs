@@ -21,6 +21,10 @@ pub const REGISTERED: &str = "fluvial.io/registered";
 /// then continue another fleet's copy, if that has not changed since.
 pub const CONTINUES: &str = "fluvial.io/continues";
 
+/// The annotation of a sync with the umask of the command that has started it, in octal. It counts only on the user's own
+/// fleet.
+pub const UMASK: &str = "fluvial.io/umask";
+
 /// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.
 pub const OPTIONS_OF: &str = "fluvial.io/options-of";
 

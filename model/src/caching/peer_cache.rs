@@ -38,6 +38,9 @@ pub struct Node {
     /// Whether the node applies a source's filter to the directories that it exports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filters: bool,
+    /// Whether it can list all links of those directories, and report what a copy of them loses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_links: bool,
 }
 
 /// A dataset's requirements for its cache nodes. By default, all nodes with capacity are used.

@@ -88,6 +88,7 @@ impl EngineMount {
                 uri: Uri::engine(),
                 filter: mount.filter(),
                 is_home: false,
+                keeps_links: false,
                 folder_access: Default::default(),
                 version: None,
                 identity: None,

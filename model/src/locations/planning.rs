@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED};
+use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
 
 use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal};
@@ -265,6 +265,10 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     meta.namespace.clone_from(&inputs.caller.namespace);
     meta.inherit_creator(inputs.caller);
     meta.labels.insert(REGISTERED.to_owned(), "true".to_owned());
+    if !inputs.is_own_fleet {
+        // The files will belong to the agent's user, so the caller's umask could shut the caller out.
+        meta.annotations.remove(UMASK);
+    }
     if meta.name.is_empty() {
         meta.generate_name = format!("{dataset}-");
     }

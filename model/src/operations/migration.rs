@@ -133,6 +133,9 @@ fn begin(state: &mut State<'_>) -> Next {
         {
             begin_copy(state, &dataset)
         }
+        MigrateAction::Copy | MigrateAction::Sync(_) if reads_sources && volume::lists_for_itself(state, &dataset) => {
+            begin_copy(state, &dataset)
+        }
         _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
             state.awaits_listing = reads_sources;
             location_sync::await_listing(state)

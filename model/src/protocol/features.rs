@@ -16,6 +16,9 @@ pub const DIRECT_WRITES: &str = "direct-writes";
 pub const SYNC: &str = "sync";
 /// The option `deleteForeign` of a sync.
 pub const DELETE_FOREIGN: &str = "delete-foreign";
+/// `deleteForeign` outside tables and claims, and within the limit on deletions. An agent or exporter with this feature also
+/// copies links that leave their folder; one without it leaves them out, and says so.
+pub const EXACT_MIRRORS: &str = "exact-mirrors";
 /// The option `serverSide` of a sync.
 pub const SERVER_SIDE: &str = "server-side";
 /// The option `keepOwners` of a sync.
@@ -104,6 +107,7 @@ const SUPPORTED: &[&str] = &[
     DESCRIPTIONS,
     DIRECT_WRITES,
     FILE_NAMES,
+    EXACT_MIRRORS,
     GRANTED_FOLDERS,
     CLAIM_TARGETS,
     KEEP_LOCKS,
@@ -224,6 +228,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
     let needs = [
         (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
         (matches!(task, Task::Mirror { rules, .. } if rules.delete_foreign), DELETE_FOREIGN),
+        (matches!(task, Task::Mirror { rules, .. } if rules.is_exact), EXACT_MIRRORS),
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
         (*server_side, SERVER_SIDE),

@@ -235,7 +235,8 @@ class Prefix(Place):
             attributes |= {f"tag:{tag['Key']}": tag["Value"] for tag in tags}
         # The manual reserves these three names for the kind, mode and time of a file.
         is_link = metadata.pop("fluvial-kind", "") == "symlink"
-        mode = int(metadata.pop("fluvial-mode"), 8) if "fluvial-mode" in metadata else None
+        stated = metadata.pop("fluvial-mode", "none")
+        mode = None if stated == "none" else int(stated, 8)
         seconds, _, fraction = metadata.pop("mtime", "").partition(".")
         mtime_ns = int(seconds + fraction.ljust(9, "0")) if seconds else None
         attributes |= {f"meta:{name}": value for name, value in metadata.items()}

@@ -42,6 +42,7 @@ pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
         },
         filter: Default::default(),
         is_home: false,
+        keeps_links: false,
         folder_access: Default::default(),
         identity: None,
         version: None,

@@ -37,7 +37,7 @@ fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
 
     run(api, "cutover d --to one --delete-foreign", 0, "source and copy are equal");
     assert_eq!(tree::difference(&source.join("out"), &mirror.join("out")), "");
-    assert!(mirror.join("theirs/file").exists());
+    assert!(!mirror.join("theirs").exists());
 }
 
 // Promise: tables/doubtful

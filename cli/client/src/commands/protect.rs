@@ -378,10 +378,16 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
             objects::get(client, &rule.metadata.namespace, name).await
         && let Some(state) = status.protection.iter().flat_map(|it| &it.rules).find(|it| it.rule == rule.metadata.name)
     {
+        let left_out = status
+            .report
+            .as_ref()
+            .filter(|report| report.left_out > 0)
+            .map(|report| format!("; {}; see `fluvial dataset report {name}`", output::plain(&report.line())));
         return format!(
-            "{name}: {copies} of version {}, in {}",
+            "{name}: {copies} of version {}, in {}{}",
             status.version,
-            output::plain(&state.storages.join(", "))
+            output::plain(&state.storages.join(", ")),
+            left_out.unwrap_or_default()
         );
     }
     format!("{}: {copies} each", output::count(datasets, "dataset", "datasets"))

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args};
+use fluvial_base::modes::umask_in_status;
 use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{DataMigrateSpec, MigrateMode};
+use fluvial_kinds::locations::UMASK;
 
 use super::location_sync;
 use super::migrate::{self, CopyArgs};
@@ -128,8 +130,8 @@ pub(super) struct MirrorArgs {
     /// Remove the files that have left the source before copying, to make room.
     #[arg(long)]
     delete_before: bool,
-    /// Remove the files that Fluvial did not write from the copy's tables and marked directories, or from a claim.
-    /// --dry-run lists them.
+    /// Make an exact mirror, like `rsync --delete`: also remove files that Fluvial did not write, within --max-delete.
+    /// Excluded files stay. --dry-run lists the removals.
     #[arg(long, conflicts_with = "keep_foreign")]
     delete_foreign: bool,
     /// If source and target are in one store, have it copy the objects that its own checksums can prove. They get no digests.
@@ -228,7 +230,9 @@ pub(crate) async fn sync(kubeconfig: Option<PathBuf>, arguments: Sync) -> Result
     request.path = path.as_deref().map(migrate::storage_path).unwrap_or_default().to_owned();
     request.dry_run = arguments.is_dry_run();
     let spec = arguments.apply(DataMigrateSpec { mode: MigrateMode::Sync, ..DataMigrateSpec::default() });
-    let operation = migrate::new(namespace, spec, schedule, start);
+    let mut operation = migrate::new(namespace, spec, schedule, start);
+    let umask = std::fs::read_to_string("/proc/self/status").ok().and_then(|status| umask_in_status(&status));
+    operation.metadata.annotations.extend(umask.map(|umask| (UMASK.to_owned(), format!("{umask:03o}"))));
     Box::pin(location_sync::run(&client, request, &operation, start)).await
 }
 

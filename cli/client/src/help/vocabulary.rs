@@ -86,10 +86,7 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
         "-q --quiet --no-progress --only-show-errors",
         Needless("the progress goes to standard error, which you can redirect"),
     ),
-    (
-        "--delete --delete-after --delete-during",
-        Needless("a sync removes the files of its copy that have left the source"),
-    ),
+    ("--delete --delete-after --delete-during", Is("--delete-foreign")),
     ("-r -R --recursive --create-empty-src-dirs", Needless("a folder is always taken with everything below it")),
     (
         "-a -av -avz -avP -avh --archive -M --metadata -l --links --no-follow-symlinks",

@@ -343,6 +343,7 @@ mod tests {
             secrets: [("secret_access_key".to_owned(), reference)].into(),
             filter: Default::default(),
             is_home: false,
+            keeps_links: false,
             folder_access: Default::default(),
             identity: None,
             version: None,

@@ -8,7 +8,7 @@ use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects};
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
-use fluvial_model::locations::CONTINUES;
+use fluvial_model::locations::{CONTINUES, UMASK};
 use fluvial_model::meta::OwnerReference;
 use fluvial_model::operations::schedule::{self, Inputs, RUN_OF, Run};
 use fluvial_model::protocol::report::Report;
@@ -125,6 +125,7 @@ async fn add_run<O: Recurring>(
     meta.inherit_creator(owner);
     meta.labels = owner.inheritable_labels();
     meta.labels.insert(RUN_OF.to_owned(), owner.name.clone());
+    meta.annotations.extend(owner.annotations.get(UMASK).map(|value| (UMASK.to_owned(), value.clone())));
     meta.annotations.extend(owner.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
     meta.owner_references = vec![OwnerReference { controller: Some(true), ..of.as_owner() }];
     let parent = &of.operation_status().map(|status| status.dataset_uids.clone()).unwrap_or_default();

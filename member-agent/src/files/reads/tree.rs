@@ -93,7 +93,7 @@ impl Trees {
             match self.get(*directory, &name).await?.map(|entry| entry.item) {
                 Some(Item::Directory { block, .. }) => directories.push((block.hash, path)),
                 Some(Item::File(file)) if rest.is_empty() => return Ok(Some((path, file))),
-                Some(Item::Symlink { target }) if links < MAX_LINKS => {
+                Some(Item::Symlink { target }) if links < MAX_LINKS && !target.starts_with('/') => {
                     rest.extend(target.rsplit('/').map(str::to_owned));
                     links += 1;
                 }

@@ -321,8 +321,15 @@ impl Session {
             Caller::Exporter(namespace) => {
                 let claims = report.claims.iter().map(|claim| format!("{namespace}/{claim}")).collect();
                 let filters = report.supports(features::SOURCE_FILTERS);
-                let exporter =
-                    Node { name: report.address.clone(), address: report.address, claims, filters, ..Node::default() };
+                let keeps_links = report.supports(features::EXACT_MIRRORS);
+                let exporter = Node {
+                    name: report.address.clone(),
+                    address: report.address,
+                    claims,
+                    filters,
+                    keeps_links,
+                    ..Node::default()
+                };
                 let bytes = |node: &Node| node.address.len() + node.claims.iter().map(String::len).sum::<usize>();
                 if table.exporters.values().chain([&exporter]).map(bytes).sum::<usize>() > MAX_EXPORT_LIST_BYTES {
                     let message = "the cluster's pods export more claims than fit in the node list";

@@ -132,6 +132,11 @@ impl Sharing {
         self.workers.changed().borrow().iter().any(|node| node.name == name && node.filters)
     }
 
+    /// Whether the node or exporter pod of this name can list all links, and report what a copy loses.
+    pub(crate) fn keeps_links(&self, name: &str) -> bool {
+        self.workers.changed().borrow().iter().any(|node| node.name == name && node.keeps_links)
+    }
+
     /// The name of and a channel to the first worker of a dataset's external engine.
     pub(crate) fn master(&self, uid: &str) -> Option<(String, Channel)> {
         let node = self.workers.master(uid)?;

@@ -229,10 +229,16 @@ impl StorageBackend for ClaimTarget {
         if data.len() as u64 <= CHUNK {
             return self.ask(Call::Put, path, Some(file), data).await;
         }
-        // After a failure, the next pass removes the temporary file.
         let upload = self.begin(path, file, attributes).await?;
-        let receipt = self.put_part(path, &upload, 0, 0, data).await?;
-        self.complete(path, &upload, file, &[receipt]).await
+        let written = match self.put_part(path, &upload, 0, 0, data).await {
+            Ok(receipt) => self.complete(path, &upload, file, &[receipt]).await,
+            Err(error) => Err(error),
+        };
+        if written.is_err() {
+            // No journal knows this upload. If the abort fails too, the next pass removes the temporary file.
+            let _ = self.abort(path, &upload).await;
+        }
+        written
     }
 
     fn copies_from(&self, _: &dyn Reader) -> bool {

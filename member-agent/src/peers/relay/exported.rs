@@ -111,6 +111,11 @@ impl ExportedBackend {
         if !is_limited {
             selection.folder_access = Default::default();
         }
+        if !self.sharing.keeps_links(exporter) {
+            // An older exporter would refuse these fields. Without them, it names the links that it leaves out.
+            selection.keeps_links = false;
+            selection.reports_losses = false;
+        }
         if !self.sharing.filters(exporter) {
             if selection.filter.is_empty() && selection.nested.is_empty() && !is_limited {
                 return Ok(self.path.clone());

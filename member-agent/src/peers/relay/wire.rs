@@ -111,6 +111,7 @@ pub(super) fn attributes_to_wire(given: Attributes) -> v1::RelayAttributes {
         metadata: given.metadata.into_iter().collect(),
         tags: given.tags.into_iter().collect(),
         unread: given.unread,
+        has_mode: given.has_mode.0,
     }
 }
 
@@ -124,6 +125,7 @@ pub(super) fn attributes_from_wire(given: v1::RelayAttributes) -> Attributes {
         metadata: given.metadata.into_iter().collect(),
         tags: given.tags.into_iter().collect(),
         storage_class: None,
+        has_mode: fluvial_transfer::backend::HasMode(given.has_mode),
         unread: given.unread,
     }
 }

@@ -8,7 +8,8 @@ use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_operator::receiver;
 use fluvial_transfer::backend::StorageBackend;
-use tokio::time::{Instant, sleep};
+use fluvial_transfer::copy::abort_uploads;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::super::report::WorkError;
 use super::tasks::CopyTasks;
@@ -17,6 +18,8 @@ use crate::peers::relay::ClaimTarget;
 /// How long one attempt waits for a pod that is starting.
 const START_TIMEOUT: Duration = Duration::from_mins(2);
 const START_POLL: Duration = Duration::from_secs(1);
+/// How long the removal of unfinished files may keep the claim from its application.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two checks of whether a running sync may keep its claim.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -73,7 +76,16 @@ impl CopyTasks {
         ended
     }
 
-    /// Stops the pod of a sync to a claim. The next sync removes the unfinished files.
+    /// Removes the unfinished files of a sync that has ended, if its pod still runs. Otherwise the next sync removes them.
+    pub(super) async fn abort_claim_uploads(&self, work: &MigrateWork, job: &str) {
+        let export = receiver::export(work);
+        if let Some((_, channel)) = self.core.env.share.exporter_of(&format!("{}/{export}", work.dataset.namespace)) {
+            let claim = ClaimTarget::new(channel, &export, work.target.uri.to_string());
+            let _ = timeout(ABORT_TIMEOUT, Box::pin(abort_uploads(job, &claim, &self.journal))).await;
+        }
+    }
+
+    /// Stops the pod of a sync to a claim.
     pub(super) async fn release_claim(&self, work: &MigrateWork) -> Result<(), WorkError> {
         let Some(kubernetes) = &self.core.env.kubernetes else { return Ok(()) };
         kubernetes.remove_receiver(work).await.map_err(WorkError::Problem)

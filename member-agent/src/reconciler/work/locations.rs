@@ -102,6 +102,7 @@ impl Locations {
 
     fn open(&self, mut location: Location) -> Result<OpenMount, WorkError> {
         location.selection.needs_readable = true;
+        location.selection.keeps_links = true;
         self.requests.core.open_files(&DatasetKey::default(), &SourceMount { path: RelativePath::root(), location })
     }
 

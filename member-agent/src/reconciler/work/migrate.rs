@@ -7,6 +7,7 @@ use fluvial_model::copies::cutover;
 use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::{self, MigrateVerify};
 use fluvial_model::manifest::{RelativePath, lookup};
+use fluvial_model::modes::umask_in_status;
 use fluvial_model::protocol::desired::{DatasetKey, Endpoint, MigrateWork, Pass, RemoveWork, Task};
 use fluvial_model::protocol::report::{
     MigratePhase, MigrateReport, Problem, RemoveReport, Report, RestoreReport, StoredReport,
@@ -283,6 +284,8 @@ impl CopyTasks {
             let path = locate::path(path).map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
             job.filters.push((path, filter.clone()));
         }
+        let own_umask = || umask_in_status(&std::fs::read_to_string("/proc/self/status").ok()?);
+        job.umask = work.location().and_then(|location| location.umask).or_else(own_umask).unwrap_or(job.umask);
         job.mode = match work.task() {
             Task::Create => Mode::Create,
             Task::Continue => Mode::Continue,
@@ -458,6 +461,7 @@ impl CopyTasks {
         // here only if the operation was cancelled.
         let discards = !stays && (*work.task() == Task::Create || (*work.task() == Task::Continue && work.cancel));
         if work.target.uri.is_claim() {
+            self.abort_claim_uploads(work, &job).await;
             self.release_claim(work).await?;
         } else if (discards && self.journal.has_started(&job)?) || self.journal.has_uploads(&job)? {
             self.clean_target(work, secrets, discards).await?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use fluvial_model::protocol::desired::{MigrateWork, Relay, ServeWork};
+use fluvial_model::protocol::desired::{MigrateWork, Relay, ServeWork, Task};
 use fluvial_model::protocol::report::{Problem, Report, ServeReport};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::relays::EXPOSE;
@@ -35,7 +35,8 @@ impl CopyTasks {
             );
             return Err(WorkError::Problem(Problem { reason: Reason::Unsupported, message, retrying: false }));
         }
-        let mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
+        let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
+        mounts.iter_mut().for_each(|mount| mount.location.selection.reports_losses = work.for_mirror);
         let backends = self.core.open(&work.dataset, &mounts)?.into_iter().map(|mount| mount.backend).collect();
         let _served = self.relays.serve(&work.operation, &work.peer, backends);
         let dialler = self.dialler.for_other_clusters();
@@ -56,7 +57,10 @@ impl CopyTasks {
         let Some(relay @ Relay { cluster, .. }) = &work.relay else {
             let mut mounts = locate::mounts(&work.sources, secrets, &self.core.env.transfer)?;
             let needs_readable = work.root.is_none() && work.location().is_some_and(|it| it.needs_readable);
-            mounts.iter_mut().for_each(|mount| mount.location.selection.needs_readable = needs_readable);
+            for mount in &mut mounts {
+                mount.location.selection.needs_readable = needs_readable;
+                mount.location.selection.reports_losses = matches!(work.task(), Task::Mirror { .. });
+            }
             let open = self.core.open(&work.dataset, &mounts)?;
             return Ok((mounts, open));
         };
@@ -72,7 +76,9 @@ impl CopyTasks {
             let path =
                 locate::path(&endpoint.path).map_err(|source| locate::Error::Path { uri: uri.clone(), source })?;
             let name = format!("{uri} through the agent of {cluster}");
-            let location = Location { options: endpoint.options.clone(), ..Location::new(uri) };
+            let mut location = Location { options: endpoint.options.clone(), ..Location::new(uri) };
+            // The other agent applies the filter. The pass needs it too, so as not to remove what it excludes.
+            location.selection.filter.clone_from(&endpoint.filter);
             let backend = RelayBackend::new(connections.clone(), name, number).with_scheme(endpoint.uri.scheme());
             let backend = ReadOnly(backend.with_listed_metadata(location.has_listed_metadata().unwrap_or_default()));
             let backend: Arc<dyn Reader> = Arc::new(backend);

@@ -45,6 +45,12 @@ pub struct Selection {
     /// Whether the location is a home of its dataset. Its manifest then determines the files and modes, so inherited
     /// ACLs and other people's special files are ignored.
     pub is_home: bool,
+    /// Whether links that are absolute or leave the tree are listed like any other.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_links: bool,
+    /// Whether listings of a folder report the hard links, ACLs and extended attributes that a copy loses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reports_losses: bool,
     /// For a folder: the access rights of the user who named it.
     #[serde(skip_serializing_if = "FolderAccess::is_unrestricted")]
     pub folder_access: FolderAccess,

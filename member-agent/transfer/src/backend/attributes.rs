@@ -48,6 +48,17 @@ fn without_framing(encoding: &str) -> Option<String> {
     (!kept.is_empty()).then(|| kept.join(",").trim().to_owned())
 }
 
+/// Whether an object's metadata has a mode; `None` if that is not known. It belongs to the object's entry and only travels
+/// with the [`Attributes`], so it makes no two of them differ.
+#[derive(Debug, Clone, Copy, Default, Eq, Serialize, Deserialize)]
+pub struct HasMode(pub Option<bool>);
+
+impl PartialEq for HasMode {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 /// An object's content headers, user metadata and tags.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,6 +80,8 @@ pub struct Attributes {
     /// The storage class, unless it is the standard one. Only a location that keeps classes reads and writes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage_class: Option<String>,
+    /// Whether the object states its mode, or merely shows the default.
+    pub has_mode: HasMode,
     /// A message about attributes that the source has, or may have, but that could not be read.
     pub unread: Option<String>,
 }

@@ -1,13 +1,14 @@
 //! A directory of this machine. Blocking calls run on blocking threads.
 //!
-//! Unless a source follows links, nothing outside the directory is ever reached, and a link is kept only when its target
-//! stays inside. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible.
+//! Unless a source follows links, nothing outside the directory is ever reached: a link is only ever read and written as
+//! text. A target is written as `<dir>.partial` and renamed at the end, so that it is never half visible.
 //! Zero bytes are not written, so a sparse file stays sparse.
 
 mod acl;
 mod directory;
 mod files;
 pub(super) mod in_place;
+mod losses;
 mod ownership;
 mod threads;
 mod walk;
@@ -89,6 +90,8 @@ impl LocalBackend {
             reports_unreadable: true,
             needs_readable: location.selection.needs_readable,
             reads_acls: false,
+            keeps_links: location.selection.keeps_links || location.selection.is_home,
+            reports_losses: location.selection.reports_losses && !location.selection.is_home,
             protected: Protected::default(),
             folder_access: location.selection.folder_access.clone(),
         };
@@ -140,7 +143,8 @@ impl LocalBackend {
         partial.push(".partial");
         let root = visible.with_file_name(partial);
         let calls = Calls::of(&name, context);
-        Ok(Self { inner: Inner { name, visible: Some(visible), calls, ..Self::new(root).inner } })
+        let view = View { keeps_links: true, ..View::default() };
+        Ok(Self { inner: Inner { name, visible: Some(visible), calls, view, ..Self::new(root).inner } })
     }
 
     /// Opens a regular file for reading, and describes what was opened.
@@ -311,7 +315,7 @@ impl Reader for LocalBackend {
             let full = inner.full(&path);
             let io = |error| inner.failed("stat", path.as_str(), error);
             let metadata = inner.resolved(&full, write::stat_inside).map_err(io)?;
-            walk::stat_entry("stat", &inner, &path, &full, metadata)
+            walk::stat_entry("stat", &inner, &path, &full, &metadata)
         })
         .await
     }
@@ -552,7 +556,7 @@ impl StorageBackend for LocalBackend {
     }
 
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
-        self.run("remove", path, |_, full| write::clear(full)).await
+        self.run("remove", path, |inner, full| write::remove_inside(&inner.root, full)).await
     }
 
     async fn remove_all(&self) -> Result<(), TransferError> {

@@ -56,7 +56,7 @@ use super::relay::Relay;
 use super::selector::Selector;
 use super::skipped::SkipLog;
 use super::types::{
-    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link, if_possible, is_hidden,
+    Detail, Found, PartLimits, RESERVED_NAME, Tag, TargetState, Written, check_link_target, if_possible, is_hidden,
     listed_file,
 };
 use super::{Download, Reader, StorageBackend};
@@ -161,7 +161,7 @@ impl Objects {
             None => self.read(path, Some(&tag), 0, LINK_LIMIT).await?,
         };
         let target = String::from_utf8(contents.into()).map_err(|_| bad("the target of the link is not UTF-8"))?;
-        check_link(path, &target).map_err(|why| bad(&why))?;
+        check_link_target(&target).map_err(|why| bad(&why))?;
         Ok(Found { path: path.clone(), entry: Entry::Symlink { target }, tag })
     }
 
@@ -354,7 +354,7 @@ impl Reader for Objects {
 impl StorageBackend for Objects {
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let object = self.object(path).await?;
-        Ok(object.permissions().map(|_| object.file()))
+        Ok(object.mode.is_some().then(|| object.file()))
     }
 
     fn dropped_attributes(&self, attributes: &Attributes) -> Option<String> {

@@ -8,6 +8,7 @@ mod clock;
 mod error;
 mod host_keys;
 mod login;
+mod parents;
 mod place;
 mod pool;
 mod sequential;
@@ -30,7 +31,8 @@ use nix::libc::PATH_MAX;
 use tokio::sync::{OnceCell, mpsc};
 
 use self::clock::{Settling, is_fresh};
-use self::error::{if_possible, if_present};
+use self::error::{if_inside, if_possible, if_present};
+use self::parents::Parents;
 use self::place::{parent, tag_of};
 use self::pool::Pool;
 use self::sequential::OpenUploads;
@@ -83,9 +85,11 @@ impl Sftp {
             root: in_home.map_or_else(|| format!("/{path}"), |below| format!(".{below}")),
             pool: Pool::of(location, authority).map_err(|why| location.bad(why))?,
             calls: Calls::default(),
+            parents: Arc::new(Parents::default()),
         };
         let skips_unsupported = location.flag("skip_unsupported")?;
-        let view = View { selector: Selector::of(location)?, skips_unsupported, ..View::default() };
+        let keeps_links = location.selection.keeps_links || location.selection.is_home;
+        let view = View { selector: Selector::of(location)?, skips_unsupported, keeps_links, ..View::default() };
         Ok(Self {
             tree,
             view,
@@ -111,14 +115,15 @@ impl Sftp {
     /// A target that others read and write meanwhile.
     pub(crate) fn in_place(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::open(location, rest)?;
-        backend.view = View { skips_unsupported: true, ..View::default() };
+        backend.view = View { skips_unsupported: true, keeps_links: true, ..View::default() };
         backend.tree.calls = Calls::of(&backend.tree.name, &location.context);
         Ok(backend)
     }
 
     /// A directory that is created by a copy.
     pub(crate) fn target(location: &Location, rest: &str) -> Result<Self, TransferError> {
-        let mut backend = Self { view: View::default(), ..Self::in_place(location, rest)? };
+        let view = View { keeps_links: true, ..View::default() };
+        let mut backend = Self { view, ..Self::in_place(location, rest)? };
         backend.require_own_directory()?;
         backend.visible = Some(backend.tree.root.clone());
         backend.tree.root += ".partial";
@@ -186,7 +191,7 @@ impl Sftp {
                 let is_idle = if_present(at.stat().await)?.map(tag_of) == Some(tag);
                 if is_idle { at.session.remove_file(at.full.as_bytes()).await } else { Ok(()) }
             });
-            removal.await?;
+            if_inside(removal.await)?;
         }
         Ok(())
     }
@@ -327,7 +332,7 @@ impl StorageBackend for Sftp {
     }
 
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
-        self.tree.run("set mode", path, move |at| async move { at.session.set_stat(&at.full, mode, None).await }).await
+        self.tree.run("set mode", path, move |at| async move { at.set_directory_mode(mode).await }).await
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
@@ -398,7 +403,7 @@ impl StorageBackend for Sftp {
         let there =
             self.tree.run("write", path, |at| async move { if_present(at.session.lstat(&at.sibling(&name)).await) });
         let is_open = is_temporary(upload)
-            && there.await?.is_some_and(|there| there.is_file())
+            && if_inside(there.await)?.flatten().is_some_and(|there| there.is_file())
             && !self.is_sequential(path).await?;
         if is_open {
             self.temporaries.began(upload);
@@ -455,9 +460,10 @@ impl StorageBackend for Sftp {
             let _ = out.close().await;
         }
         let upload = upload.to_owned();
-        self.tree
-            .run("abort", path, |at| async move { at.session.remove_file(at.sibling(&upload).as_bytes()).await })
-            .await
+        let removal = self
+            .tree
+            .run("abort", path, |at| async move { at.session.remove_file(at.sibling(&upload).as_bytes()).await });
+        if_inside(removal.await).map(drop)
     }
 
     async fn make_directory(&self, path: &RelativePath, _empty: bool) -> Result<(), TransferError> {
@@ -483,7 +489,7 @@ impl StorageBackend for Sftp {
 
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.remove_temporaries(Some(path)).await?;
-        self.tree.run("remove", path, |at| async move { at.remove().await }).await
+        if_inside(self.tree.run("remove", path, |at| async move { at.remove().await }).await).map(drop)
     }
 
     async fn remove_leftovers(&self) -> Result<(), TransferError> {

@@ -103,7 +103,7 @@ pub enum TargetState {
 }
 
 /// The mode of an object without mode metadata.
-pub(super) const DEFAULT_MODE: u32 = 0o644;
+pub(super) const DEFAULT_MODE: u32 = fluvial_base::modes::FILE_MODE;
 
 /// The entry of an object under the option `metadata=listing`. Its time is rounded down to seconds, because a listing
 /// may be more exact than other responses.
@@ -176,17 +176,26 @@ pub(super) fn if_possible<T>(result: Result<T, TransferError>) -> Result<Option<
     }
 }
 
+/// Checks that a manifest can hold the target of a link, wherever it points.
+///
+/// # Errors
+/// The reason why it cannot.
+pub fn check_link_target(target: &str) -> Result<(), String> {
+    if target.is_empty() || target.contains('\0') || target.len() > MAX_TARGET_BYTES {
+        return Err(format!("the target of the link must have 1 to {MAX_TARGET_BYTES} bytes and no NUL"));
+    }
+    Ok(())
+}
+
 /// Checks lexically that a symlink stays inside the tree.
 ///
 /// # Errors
 /// The reason why a dataset cannot hold the link.
 pub fn check_link(link: &RelativePath, target: &str) -> Result<(), String> {
-    if target.is_empty() || target.contains('\0') || target.len() > MAX_TARGET_BYTES {
-        return Err(format!("the target of the link must have 1 to {MAX_TARGET_BYTES} bytes and no NUL"));
-    }
+    check_link_target(target)?;
     let outside = || format!("the link points outside the tree, to {target:?}");
     if target.starts_with('/') {
-        return Err(outside());
+        return Err(format!("the link is absolute, so in a copy it points outside the tree, to {target:?}"));
     }
     let mut depth = link.depth() - 1;
     for component in target.split('/') {

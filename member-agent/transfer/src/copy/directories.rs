@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, RelativePath};
+use fluvial_base::modes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::job::Mode;
@@ -38,16 +40,23 @@ pub(super) fn final_mode(shared: &Shared, mode: u32) -> u32 {
 /// directory never gets more permissions than it has.
 pub(super) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
     let (target, top) = (&shared.target, RelativePath::root());
-    let Some(mut mode) = *shared.top_modes.source.get_or_try_init(|| top_mode(&shared.sources)).await? else {
-        return Ok(());
-    };
-    if shared.job.mode.is_in_place()
+    let job = &shared.job;
+    let stated = *shared.top_modes.source.get_or_try_init(|| top_mode(&shared.sources)).await?;
+    let obeys_umask = job.mode.is_in_place() && has_real_directories(shared) && !job.sources.is_empty();
+    let default = obeys_umask.then(|| modes::unstated(DIRECTORY_MODE, None, job.umask));
+    let Some(mut mode) = stated.or(default) else { return Ok(()) };
+    if job.mode.is_in_place()
         && let Some(existing) = *shared.top_modes.target.get_or_try_init(|| target.directory_mode(&top)).await?
     {
-        // The write bits and special bits of an existing directory are left as its owner set them.
-        mode = existing & (mode | 0o7222);
-        if mode == existing {
-            return Ok(());
+        match stated.map_or(Some(existing), |source| modes::narrowed_top(existing, source)) {
+            Some(narrowed) if narrowed != existing => mode = narrowed,
+            None if !job.keeps_owners => {
+                let message = format!(
+                    "the top directory keeps its mode {existing:o}, because others may write to it; the source's has {mode:o}"
+                );
+                return shared.listing.report(&ReportedFile::new(".", FileReason::MetadataDropped, message));
+            }
+            _ => return Ok(()),
         }
     }
     target.make_directory(&top, false).await?;
@@ -57,30 +66,38 @@ pub(super) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
 /// Makes directories that the copy can write into, and records them.
 pub(super) async fn create(shared: &Arc<Shared>, rows: Vec<Listed>) -> Result<(), TransferError> {
     let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(shared, row)).collect();
-    let rows: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    let described: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    let (rows, are_stated): (Vec<_>, Vec<_>) = described.into_iter().unzip();
     shared.steps.writes.put(&rows)?;
     let together = if shared.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
-    let writes: Vec<_> = rows.into_iter().map(|row| create_one(shared, row)).collect();
+    let writes: Vec<_> =
+        rows.into_iter().zip(are_stated).map(|(row, is_stated)| create_one(shared, row, is_stated)).collect();
     let made: Vec<_> = stream::iter(writes).buffered(together).try_collect().await?;
     let made: Vec<_> = made.into_iter().flatten().collect();
     shared.blocking(move |shared| shared.journal.record(&shared.job.id, &made)).await
 }
 
-/// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks.
-async fn with_mode(shared: &Shared, mut row: Listed) -> Result<Listed, TransferError> {
+/// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks. Also returns whether the row's mode is to
+/// be set as it is, or is only the default.
+async fn with_mode(shared: &Shared, mut row: Listed) -> Result<(Listed, bool), TransferError> {
+    let mut marked = None;
     if shared.detail(&row) == Detail::Tags && !row.tag.0.is_empty() {
         let (backend, path) = shared.source(&row);
-        row.entry = Entry::Directory { mode: backend.directory_mode(&path).await?.unwrap_or(DIRECTORY_MODE) };
+        marked = backend.directory_mode(&path).await?;
+        row.entry = Entry::Directory { mode: marked.unwrap_or(DIRECTORY_MODE) };
     }
-    Ok(row)
+    let is_default = matches!(row.entry, Entry::Directory { mode } if shared.may_be_default_mode(&row, mode));
+    Ok((row, marked.is_some() || !is_default))
 }
 
-async fn create_one(shared: &Shared, row: Listed) -> Result<Option<Done>, TransferError> {
+async fn create_one(shared: &Shared, row: Listed, is_stated: bool) -> Result<Option<Done>, TransferError> {
     let Listed { path, entry, tag, .. } = row.clone();
     let Entry::Directory { mode } = entry else { return Ok(None) };
     let there = shared.at_target.get(&path)?.filter(|there| there.entry.is_directory());
     let is_real = has_real_directories(shared);
-    let is_in_place = is_real && mode & OWNER == OWNER && there.as_ref().is_some_and(|there| there.entry == entry);
+    let mode = if is_stated { mode } else { modes::unstated(mode, None, shared.job.umask) };
+    let is_right = |there: &Listed| !is_stated || (mode & OWNER == OWNER && there.entry == entry);
+    let is_in_place = is_real && there.as_ref().is_some_and(is_right);
     if !is_in_place && !verbatim::keeps_marker(shared, &path, mode)? {
         // An existing marker is written again, since it may hold another mode.
         let needs_marker = there.is_some_and(|there| !there.tag.0.is_empty()) || !shared.listing.has_children(&path)?;

@@ -337,7 +337,8 @@ impl Shared {
         self.set_aside(&row.path, file.digest, Method::Link).await?;
         self.meter.copied(file.size);
         let typed = self.source(row).0.attributes_to_write(&row.path, attributes);
-        let put = || self.target.put(&row.path, &file, &typed, data.clone());
+        let written = self.to_write(row, &file, attributes, candidates.there.as_ref()).await?;
+        let put = || self.target.put(&row.path, &written, &typed, data.clone());
         let Written { tag, checked } =
             slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.meter, put))).await?;
         drop(data);

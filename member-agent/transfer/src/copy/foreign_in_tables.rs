@@ -1,4 +1,5 @@
-//! Files that Fluvial did not write, inside a table or a marked directory that the source has.
+//! Files that Fluvial did not write and the source lacks. An exact mirror loses them all. In any other, they matter only
+//! inside a table or a marked directory that the source has.
 //!
 //! Programs read such a directory as a whole, so they see these files too. A foreign commit is worse: together with the
 //! source's commits it would form a history that neither side had. Invariant: a pass writes nothing into a table that
@@ -16,6 +17,7 @@ use super::shared::Shared;
 use super::steps::Owner;
 use super::tables::{Tables, for_rows_below};
 use crate::TransferError;
+use crate::backend::raw_keys;
 use crate::records::listing::Listed;
 use crate::records::table_formats::{ICEBERG, Role, is_temporary};
 
@@ -32,10 +34,15 @@ pub(super) enum Fate {
     Removed,
 }
 
+/// Whether a path is one of those under which Fluvial keeps claims, earlier versions and exports of the catalog.
+fn is_own_record(path: &str) -> bool {
+    path.split('/').next() == Some(CATALOG_DIRECTORY) || own_names::has_prefix(path)
+}
+
 pub(super) struct ForeignInTables<'a> {
     shared: &'a Shared,
     rules: MirrorRules,
-    /// Whether foreign entries are removed outside tables too.
+    /// Whether all foreign entries are removed from a claim, which is what hubs of earlier releases ask for.
     clears_volume: bool,
     tables: &'a Tables,
     /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source
@@ -53,13 +60,15 @@ impl<'a> ForeignInTables<'a> {
         let mut filters = Vec::new();
         for (source, mount) in shared.job.sources.iter().zip(&shared.sources) {
             let (location, filter) = (&source.location, &source.location.selection.filter);
-            if !tables.is_empty() && !filter.is_empty() {
+            if (!tables.is_empty() || shared.job.mode.is_exact()) && !filter.is_empty() {
                 filters.push((mount.path.clone(), filter.compile().map_err(|error| location.bad(error.to_string()))?));
             }
         }
         let (rules, is_relocated, commits) = (rules.unwrap_or_default(), HashMap::new(), BTreeMap::new());
-        let clears_volume =
-            shared.job.is_volume && rules.delete_foreign && (rules.allow_empty || shared.listing.sums()?.files > 0);
+        let clears_volume = shared.job.is_volume
+            && rules.delete_foreign
+            && !rules.is_exact
+            && (rules.allow_empty || shared.listing.sums()?.files > 0);
         Ok(Self { shared, rules, clears_volume, tables, filters, is_relocated, commits })
     }
 
@@ -71,10 +80,20 @@ impl<'a> ForeignInTables<'a> {
                 .strip_prefix(top)
                 .is_some_and(|it| there.entry.is_directory() || patterns.skips(it.as_str(), false))
         };
-        let path = there.path.as_str();
-        path.split('/').next() == Some(CATALOG_DIRECTORY)
-            || own_names::has_prefix(path)
-            || self.filters.iter().any(skips)
+        is_own_record(there.path.as_str()) || self.filters.iter().any(skips)
+    }
+
+    /// Whether an entry stays even in an exact mirror. A directory that is `in_the_way` of a file stays only for the sake of
+    /// its contents.
+    pub(super) fn is_exempt(&self, there: &Listed, in_the_way: bool) -> bool {
+        let key = raw_keys::key_of(&there.path);
+        let name = key.as_deref().unwrap_or(there.path.as_str());
+        let is_directory = there.entry.is_directory() || name.ends_with('/');
+        let excludes = |(top, patterns): &(RelativePath, Matcher)| {
+            let below = raw_keys::key_below(top, name).map(|below| below.trim_end_matches('/'));
+            below.is_some_and(|below| patterns.skips(below, is_directory) || !patterns.includes(below, is_directory))
+        };
+        is_own_record(name) || (!(is_directory && in_the_way) && self.filters.iter().any(excludes))
     }
 
     /// Whether Fluvial has relocated this Iceberg table in the copy. Extra commits do no harm there: a catalog decides
@@ -95,15 +114,21 @@ impl<'a> ForeignInTables<'a> {
         Ok(found)
     }
 
-    fn remove(&self, there: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
+    /// Plans the removal of an entry. One that is `in_the_way` of a write is removed first.
+    pub(super) fn remove(&self, there: &Listed, in_the_way: bool, changes: &mut Changes) -> Result<(), TransferError> {
+        self.shared.steps.remove(there, None, in_the_way)?;
+        self.count_removal(there, changes)
+    }
+
+    /// Counts a planned removal as that of somebody else's entry.
+    pub(super) fn count_removal(&self, there: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let is_file = !there.entry.is_directory();
-        self.shared.steps.remove(there, None, false)?;
         self.shared.steps.set_owner(&there.path, Owner::Other)?;
         changes.removed_foreign += u64::from(is_file);
         if is_file && self.shared.job.dry_run {
             self.shared.report(&there.path, FileReason::Removed, REMOVED)?;
         }
-        Ok(Fate::Removed)
+        Ok(())
     }
 
     /// Counts an entry, or plans its removal.
@@ -111,14 +136,14 @@ impl<'a> ForeignInTables<'a> {
         let path = &there.path;
         let is_file = !there.entry.is_directory();
         if self.clears_volume {
-            return self.remove(there, changes);
+            return self.remove(there, false, changes).map(|()| Fate::Removed);
         }
         let Some(table) = self.tables.around(path).next().cloned() else { return Ok(Fate::OutsideTables) };
         if self.is_left_out(there) {
             return Ok(Fate::OutsideTables);
         }
         if self.rules.delete_foreign {
-            return self.remove(there, changes);
+            return self.remove(there, false, changes).map(|()| Fate::Removed);
         }
         if is_temporary(&path.as_str()[table.as_str().len()..]) || self.is_relocated(&table)? {
             return Ok(Fate::OutsideTables);

@@ -74,6 +74,10 @@ impl Mode {
         matches!(self, Self::Mirror { rules: MirrorRules { no_delete: true, .. }, .. })
     }
 
+    pub(super) const fn is_exact(self) -> bool {
+        matches!(self, Self::Mirror { rules: MirrorRules { delete_foreign: true, is_exact: true, .. }, .. })
+    }
+
     pub(super) const fn reports_lost(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { reports_lost: true, .. }, .. })
     }
@@ -122,6 +126,8 @@ pub struct CopyJob {
     pub copies_while_listing: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
     pub is_volume: bool,
+    /// The permission bits that a mirror's new entries do not get if their source states no mode.
+    pub umask: u32,
     /// A mirror's entries are left alone if the filter for their part of the tree excludes them.
     pub filters: Vec<(RelativePath, SourceFilter)>,
     /// Names successive copies of one dataset in one store. Files that have not changed since the last complete copy of the
@@ -174,6 +180,7 @@ impl CopyJob {
             keeps_locks: false,
             copies_while_listing: false,
             is_volume: false,
+            umask: fluvial_base::modes::USUAL_UMASK,
             filters: Vec::new(),
             series: None,
             operation: String::new(),

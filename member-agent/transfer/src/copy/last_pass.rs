@@ -94,8 +94,11 @@ pub(super) fn keep(
     listing.forget_changes()?;
     at_target.forget_changes()?;
     at_target.mark_changed(unsettled)?;
-    // The journal has the lost attributes, so the next pass need not look at their files.
-    listing.clear_reported(FileReason::MetadataDropped)?;
+    // The journal has the lost attributes of objects, so the next pass need not look at their files. Those of a folder's
+    // entries are known only from its listing.
+    if shared.sources.iter().all(|mount| mount.backend.keeps_attributes()) {
+        listing.clear_reported(FileReason::MetadataDropped)?;
+    }
     at_target.mark_changed(&listing.reported_paths()?)?;
     blocks.hold(manifests.root, last_pass.map(|last| last.root));
     blocks.hold(manifests.listed, last_pass.map(|last| last.listed));
@@ -118,8 +121,8 @@ fn store(shared: &Shared, at_target: &Listing, manifests: Manifests, is_complete
     let [source, target] = files(&shared.job, &shared.blocks)?;
     let mut names = vec![name(manifests.root, &shared.sources)];
     names.extend(is_complete.then(|| COMPLETE.to_owned()));
-    // Only unsupported files stay in the kept report, because its other rows apply to this pass alone.
-    shared.listing.retain_reported(FileReason::Unsupported)?;
+    // The report's other rows apply to this pass alone.
+    shared.listing.retain_reported([FileReason::Unsupported, FileReason::MetadataDropped])?;
     shared.listing.keep(&source, &names, manifests)?;
     at_target.keep(&target, &names, manifests)
 }

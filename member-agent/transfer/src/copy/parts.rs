@@ -87,7 +87,8 @@ impl Shared {
             None => {
                 self.set_aside(&row.path, Some(digest), Method::Link).await?;
                 let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
-                let completed = self.target.complete(&row.path, &upload, file, &receipts).await;
+                let written = self.to_write(row, file, attributes, self.at_target.get(&row.path)?.as_ref()).await?;
+                let completed = self.target.complete(&row.path, &upload, &written, &receipts).await;
                 if completed.as_ref().is_err_and(TransferError::lost_part) {
                     self.give_up(&row.path, &upload).await?;
                     self.meter.subtract_done(file.size);

@@ -228,6 +228,7 @@ async fn plan_and_apply(
         Changes { previous_files, vacuumed, doubtful, foreign_in_tables, stopped_tables, ..*shared.tally() };
     if stopped_by.is_some() || !job.mode.is_in_place() {
         changes.removed = planned.removed;
+        changes.removed_foreign = planned.removed_foreign;
     }
     if let Some(relay) = shared.sources.iter().find_map(|mount| mount.backend.as_relay()) {
         changes.wire_bytes = relay.wire_bytes();
@@ -373,6 +374,9 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
         if shared.steps.writes.get(&upload.path)?.is_none_or(|row| row.tag != upload.source_tag) {
             shared.give_up_failed(&upload.path).await?;
         }
+    }
+    if !shared.steps.writes.page(None)?.is_empty() {
+        Box::pin(removal::remove_leftovers(shared)).await?;
     }
     let rules = job.mode.rules();
     let mut removes_first = rules.is_none();

@@ -174,16 +174,27 @@ impl Planner<'_> {
                     retained.note_removal(path);
                 } else {
                     self.changes.previous_files += 1;
-                    // A file that somebody has visibly changed stays. Its step only makes the journal forget it.
-                    if conflict.is_none() && foreign::owner(shared, &there, done.as_ref())? == Owner::Other {
+                    let is_edited = foreign::owner(shared, &there, done.as_ref())? == Owner::Other;
+                    if is_edited && job.mode.is_exact() {
+                        self.in_tables.count_removal(&there, &mut self.changes)?;
+                    } else if is_edited && conflict.is_none() {
+                        // A file that somebody has visibly changed stays. Its step only makes the journal forget it.
                         shared.report(path, FileReason::Foreign, EDITED)?;
                     } else {
                         self.count(&there, FileReason::Removed, "")?;
                     }
                 }
+            } else if job.mode.is_exact() && !self.in_tables.is_exempt(&there, conflict.is_some()) {
+                self.in_tables.remove(&there, conflict.is_some(), &mut self.changes)?;
+                if is_directory {
+                    retained.note_removal(path);
+                }
             } else if let Some(top) = &conflict {
                 shared.report(top, FileReason::Refused, OBSTRUCTED)?;
             } else if job.mode.is_in_place() {
+                if job.mode.is_exact() {
+                    retained.add(&there)?;
+                }
                 let fate = self.in_tables.add(&there, &mut self.changes)?;
                 if fate != Fate::Removed && foreign.is_none() {
                     let why = if fate == Fate::Stays { foreign_in_tables::STAYS } else { FOREIGN };
@@ -217,7 +228,7 @@ impl Planner<'_> {
             leave(&mut obstructed, &row.path);
             let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());
             let reported = if has_report { shared.listing.reported(&row.path)? } else { None };
-            // The target's listing leaves out special files and links that lead elsewhere.
+            // The target's listing leaves out special files.
             let is_hidden = is_directory
                 && target_has_report
                 && listed.is_none()
@@ -264,6 +275,7 @@ impl Planner<'_> {
             (Mode::Mirror { .. }, Some(there), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
                 Ok(!shared.is_unchanged(row, &done)
                     || match shared.target.verify_detail() {
+                        Detail::Full if shared.may_be_default_mode(row, mode) => false,
                         Detail::Full => there.entry != Entry::Directory { mode: final_mode(shared, mode) },
                         // A store keeps a directory that has lost its last file only if it gets a marker.
                         Detail::Tags => there.tag.0.is_empty() && is_empty()?,

@@ -1,4 +1,4 @@
-//! Removes from the target what has left the source, as long as it is still what Fluvial wrote.
+//! Removes from the target what has left the source, as long as it is still what Fluvial wrote or the mirror is exact.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -176,6 +176,21 @@ pub(super) async fn withdraw(shared: &Arc<Shared>, _: &Permit, files: &[Listed])
     forget(shared, gone).await
 }
 
+/// Removes the temporary files of earlier passes before this one writes, since they may be what fills the target. The
+/// uploads that this pass continues stay.
+pub(super) async fn remove_leftovers(shared: &Shared) -> Result<(), TransferError> {
+    let Shared { job, journal, target, .. } = shared;
+    // A sync that removes nothing may share its target with another, whose temporary files look abandoned this early.
+    if !job.mode.is_in_place() || job.mode.removes_nothing() || !target.capabilities().has_directories() {
+        return Ok(());
+    }
+    for upload in journal.uploads(&job.id)? {
+        // The call also tells the backend that the upload is in use.
+        target.can_continue(&upload.path, &upload.upload).await?;
+    }
+    target.remove_leftovers().await
+}
+
 /// Removes one entry. Returns its path if the journal should forget the entry.
 async fn remove_one(
     shared: &Arc<Shared>,
@@ -191,7 +206,7 @@ async fn remove_one(
         if there.tag.0.is_empty() || verbatim::handles_marker(shared, &path)? {
             return Ok(Some(path));
         }
-    } else if !is_as_written(shared, &there).await? {
+    } else if !shared.job.mode.is_exact() && !is_as_written(shared, &there).await? {
         shared.report(&path, FileReason::Foreign, EDITED)?;
         return Ok(Some(path));
     }
@@ -212,7 +227,10 @@ async fn remove_one(
     }
     if shared.steps.owner(&path)? == Owner::Other {
         shared.tally().removed_foreign += 1;
-        shared.report(&path, FileReason::Removed, REMOVED)?;
+        // An entry of the source may take this path, and then the row that it has or gets says more.
+        if shared.listing.reported(&path)?.is_none() {
+            shared.report(&path, FileReason::Removed, REMOVED)?;
+        }
     } else {
         shared.tally().removed += 1;
     }

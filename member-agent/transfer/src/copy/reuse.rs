@@ -195,7 +195,7 @@ impl Shared {
         if self.job.mode == Mode::Check && listed.digest.is_none() {
             return match &candidates.there {
                 Some(there) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
-                    self.keep_file(row, listed, &there.tag).await
+                    self.keep_file(row, listed, &Attributes::default(), there).await
                 }
                 _ => Ok(false),
             };
@@ -212,7 +212,7 @@ impl Shared {
             && file.digest == at_target
             && !(self.job.rereads() && self.journal.loss(&self.job.id, &row.path)?.is_some())
         {
-            return self.keep_file(row, &file, &there.tag).await;
+            return self.keep_file(row, &file, &Attributes::default(), there).await;
         }
         if at_target.is_none() && candidates.old_name.is_none() {
             return Ok(self.copy_from_previous(row, candidates.in_previous.as_ref().filter(is_unchanged)).await?);
@@ -305,7 +305,7 @@ impl Shared {
         let equal = if candidates.there_digest.get() == Some(&file.digest) { candidates.there.as_ref() } else { None };
         let from = match (equal, file.digest) {
             (Some(there), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
-                return self.keep_file(row, file, &there.tag).await;
+                return self.keep_file(row, file, attributes, there).await;
             }
             (Some(there), _) => Some(there.clone()),
             (None, Some(digest)) if candidates.old_name.is_some() => {
@@ -322,10 +322,11 @@ impl Shared {
         let is_in_table = equal.is_none() && self.tables.around(&from.path).next().is_some();
         // A file of a given version may be in no source any more.
         let typed = self.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
+        let moved = self.to_write(row, file, attributes, Some(&from)).await?;
         let renamed = if is_in_table && self.target.capabilities().has_directories() {
-            self.target.copy_server_side(&row.path, file, &*self.target, &from.path, &from.tag)
+            self.target.copy_server_side(&row.path, &moved, &*self.target, &from.path, &from.tag)
         } else {
-            self.target.rename(&from.path, &from.tag, &row.path, file, typed.as_ref().unwrap_or(attributes))
+            self.target.rename(&from.path, &from.tag, &row.path, &moved, typed.as_ref().unwrap_or(attributes))
         };
         let Some(written) = optional(self.inside_store(&row.path, file, renamed).await)? else { return Ok(false) };
         let is_verified = if holds_memory {
@@ -393,14 +394,22 @@ impl Shared {
         Ok(differs)
     }
 
-    async fn keep_file(&self, row: &Listed, file: &File, tag: &Tag) -> Result<bool, FileError> {
-        let tag = match self.job.mode {
-            Mode::Check => tag.clone(),
-            _ => match self.target.set_mode_and_time(&row.path, tag, file).await {
+    async fn keep_file(
+        &self,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+        there: &Listed,
+    ) -> Result<bool, FileError> {
+        let tag = if self.job.mode == Mode::Check {
+            there.tag.clone()
+        } else {
+            let kept = self.to_write(row, file, attributes, Some(there)).await?;
+            match self.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
                 // The mode of another user's file cannot be changed, so the file is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
-            },
+            }
         };
         self.meter.unchanged(file.size);
         self.done_by(compared(), row, Entry::File(*file), tag).await?;

@@ -59,7 +59,13 @@ pub(super) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) 
 
 /// Whether a real directory has the wanted mode. If the directory gets its final mode only at the commit, that mode is
 /// entered in the listing now.
-fn has_mode(shared: &Shared, at_target: &Listing, there: &Listed, wanted: &Entry) -> Result<bool, TransferError> {
+fn has_mode(
+    shared: &Shared,
+    at_target: &Listing,
+    row: &Listed,
+    there: &Listed,
+    wanted: &Entry,
+) -> Result<bool, TransferError> {
     let (&Entry::Directory { mode }, true) = (wanted, shared.target.capabilities().has_directories()) else {
         return Ok(true);
     };
@@ -70,7 +76,7 @@ fn has_mode(shared: &Shared, at_target: &Listing, there: &Listed, wanted: &Entry
     {
         return at_target.put(&[Listed { entry, ..there.clone() }]).map(|()| true);
     }
-    Ok(there.entry == entry)
+    Ok(there.entry == entry || shared.may_be_default_mode(row, mode))
 }
 
 /// Calls `verified` with each entry of the manifest, and with the entry that a scan would find for it. Returns the
@@ -128,7 +134,7 @@ fn compare(
         });
         match (&row, &done) {
             (Some(row), Some(done))
-                if shared.is_unchanged(row, done) && has_mode(shared, at_target, &there, &done.entry)? => {}
+                if shared.is_unchanged(row, done) && has_mode(shared, at_target, row, &there, &done.entry)? => {}
             _ => check_again(&there.path),
         }
         match done {

@@ -7,12 +7,11 @@ use std::ops::ControlFlow;
 
 use fluvial_base::claim::{Claim, DIRECTORY};
 use fluvial_base::manifest::{
-    BlockHash, BlockRef, Change, Difference, Entry, Item, Node, ReadError, RelativePath, Root, Totals, decode, diff,
-    walk,
+    BlockHash, BlockRef, Item, Node, ReadError, RelativePath, Root, Totals, decode, diff, walk,
 };
 
+use crate::backend::Detail;
 use crate::backend::local::blocking;
-use crate::backend::{Detail, check_link};
 use crate::gate::claims;
 use crate::kept::{Inventory, Keep, Keeper};
 use crate::records::description::{self, CATALOG, Series, below};
@@ -133,24 +132,12 @@ pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals
     if totals.iter().any(|it| it.files.saturating_add(it.dirs) > most) {
         return Err(format!("its manifests repeat {entries} entries more than {most} times in all"));
     }
-    let check = |path: &RelativePath, entry: &Entry| match entry {
-        Entry::Symlink { target } => check_link(path, target).map_err(|why| format!("{path:?}: {why}")),
-        Entry::File(_) | Entry::Directory { .. } => Ok(()),
-    };
+    // Reading every entry once shows whether the blocks form a tree. A link may point anywhere, since nothing follows it.
     let invalid = |error: ReadError| fluvial_base::causes::chain(&error);
     let Some((own, kept)) = roots.split_first() else { return Ok(totals) };
-    walk(*own, get.clone())
-        .try_for_each(|found| found.map_err(invalid).and_then(|(path, entry)| check(&path, &entry)))?;
+    walk(*own, get.clone()).try_for_each(|found| found.map(drop).map_err(invalid))?;
     for root in kept {
-        let mut checked = Ok(());
-        let mut visit = |Difference { path, change }| {
-            if let Change::Added(entry) | Change::Changed { after: entry, .. } = change {
-                checked = check(&path, &entry);
-            }
-            if checked.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        };
-        let _ = diff(*own, *root, &get, &mut visit).map_err(invalid)?;
-        checked?;
+        let _ = diff(*own, *root, &get, &mut |_| ControlFlow::Continue(())).map_err(invalid)?;
     }
     Ok(totals)
 }
@@ -222,13 +209,11 @@ mod tests {
             |all: &[BlockRef]| check_manifests(&all.iter().map(|it| it.hash.into()).collect::<Vec<_>>(), &blocks);
         let file = page(vec![Item::File(File { size: 7, mtime_ns: 0, mode: 0o644, digest: None })]);
         assert_eq!(check(&[parent(file, 2)]), Ok(vec![Totals { files: 2, dirs: 2, bytes: 14 }]));
-        let link = page(vec![Item::Symlink { target: "../out".into() }]);
+        assert!(check(&[page(vec![Item::Symlink { target: "../out".into() }])]).is_ok());
         for (roots, expected) in [
             (vec![parent(BlockRef { hash: BlockHash::of(b"gone"), ..file }, 1)], "is missing"),
             (vec![parent(BlockRef { totals: Totals::default(), ..file }, 1)], "other totals"),
             (vec![parent(parent(parent(file, 1000), 1000), 1000)], "repeat"),
-            (vec![link], "outside the tree"),
-            (vec![file, link], "outside the tree"),
         ] {
             let why = check(&roots).unwrap_err();
             assert!(why.contains(expected), "{why}");

@@ -17,7 +17,7 @@ pub enum Entry {
         /// Permission bits, at most `0o7777`.
         mode: u32,
     },
-    /// A symbolic link whose target stays inside the tree.
+    /// A symbolic link. Its target may be absolute or lie outside the tree, so nothing may follow it on a file system.
     Symlink {
         /// The target as written in the link, relative to the directory of the link.
         target: String,

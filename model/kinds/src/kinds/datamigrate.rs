@@ -138,8 +138,8 @@ pub struct DataMigrateSpec {
     /// copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_before: bool,
-    /// With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked
-    /// directories, or from anywhere in a claim.
+    /// With mode `sync` or `cutover`: also remove the files that Fluvial did not write, if the source lacks them. They
+    /// count against `maxDelete`. Excluded files stay.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
     /// With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects

@@ -28,10 +28,13 @@ pub(super) fn with_options(spec: &DataMigrateSpec, target: Endpoint) -> Endpoint
     with_class(target, if keeps_classes(spec) { CLASS_OF_SOURCE } else { &spec.storage_class })
 }
 
-/// Like [`with_options`], for the sources.
+/// Like [`with_options`], for the sources. A claim gets all links, since its files become no version of the dataset.
 pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint]) -> Vec<Endpoint> {
     let class = if keeps_classes(spec) { CLASS_OF_SOURCE } else { "" };
-    sources.iter().map(|source| with_class(source.clone(), class)).collect()
+    let is_for_claim =
+        spec.to.external_storage.as_ref().is_some_and(crate::kinds::datamigrate::ExternalStorage::is_claim);
+    let with_links = |source: &Endpoint| Endpoint { keeps_links: source.keeps_links || is_for_claim, ..source.clone() };
+    sources.iter().map(|source| with_class(with_links(source), class)).collect()
 }
 
 /// Why `keepLocks` cannot be honoured on a route.

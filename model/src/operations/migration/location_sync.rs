@@ -1,6 +1,7 @@
 //! ③ What sets a sync between locations apart from a sync of named objects.
 
-use fluvial_kinds::locations::{CONTINUES, REGISTERED, is_registered};
+use fluvial_base::modes;
+use fluvial_kinds::locations::{CONTINUES, REGISTERED, UMASK, is_registered};
 
 use super::context::{Next, State};
 use crate::claim::LocationRights;
@@ -22,6 +23,7 @@ pub(super) fn applies(operation: &DataMigrate) -> bool {
 pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
     part.annotations.extend(whole.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
+    part.annotations.extend(whole.annotations.get(UMASK).map(|value| (UMASK.to_owned(), value.clone())));
 }
 
 pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {
@@ -35,6 +37,7 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
         gives_up: !operation.follows() && !is_for_rule,
         // The hub has set `skip_unsupported` there, so no user has agreed to do without unreadable files.
         needs_readable: is_registered(&dataset.metadata),
+        umask: operation.metadata.annotations.get(UMASK).and_then(|text| modes::parse_umask(text)),
     })
 }
 

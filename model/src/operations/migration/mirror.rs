@@ -180,7 +180,11 @@ pub(super) fn sources(
     let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
     // A scan cannot confirm that the owners in a copy are current, since they are no part of a version.
     // A copy does not show which entries the sources leave out, and a sync between locations must not remove those.
+    // Nor must `deleteForeign`. A claim gets the links that versions leave out.
+    let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
     let needs_sources = inputs.operation.spec.keep_owners
+        || state.action.mirror().delete_foreign
+        || (has_left_out && inputs.operation.target_claim().is_some())
         || state.action.mirror().keep_locks
         || location_sync::applies(inputs.operation)
         || state.known.has_unreadable_files();

@@ -12,7 +12,8 @@ use crate::reason::Reason;
 use crate::transfer::{Changes, MirrorRules, Refusal};
 
 /// The advice that messages give about files in tables that Fluvial did not write.
-pub(super) const DELETE_FOREIGN: &str = "--delete-foreign removes them, and lists them with --dry-run";
+pub(super) const DELETE_FOREIGN: &str =
+    "--delete-foreign removes them with all other files that the source lacks, and lists them with --dry-run";
 const WINDOW_HOURS: i64 = 6;
 
 /// The rules for the operation's next pass.
@@ -31,6 +32,7 @@ pub(super) fn of(state: &State<'_>) -> MirrorRules {
         takes_equal: mirror.keep_foreign && is_at_rules_path,
         delete_before: mirror.delete_before,
         delete_foreign: mirror.delete_foreign,
+        is_exact: mirror.delete_foreign,
         no_delete: state.action.sync().no_delete,
         skips_busy: operation.metadata.annotations.contains_key(FOR_RULE),
         reports_lost: state.copies_other_version() && !operation.metadata.annotations.contains_key(FOR_RULE),
@@ -101,7 +103,7 @@ pub(super) fn refusal(rules: &MirrorRules, plan: &Changes) -> Option<(Reason, St
 pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> (Reason, String) {
     let limit = rules.max_delete.map_or_else(|| "half".to_owned(), |max| format!("the {max} allowed"));
     let together = rules.with_recent(plan);
-    let needed = plan.removed.max(together.removed);
+    let needed = plan.all_removed().max(together.removed);
     let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
         let what = format!(
             "{removed} of the copy's {previous_files} files have left the source{when}, which is more than {limit}"
@@ -113,9 +115,19 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
             let message = format!(
                 "the source has no files, and the copy has {}; if the source is on a volume, mount it; to empty the copy, \
                  use --allow-empty, since --max-delete alone does not allow that",
-                plan.previous_files
+                plan.files_before()
             );
             (Reason::SourceEmpty, message)
+        }
+        Refusal::TooManyDeletions if plan.removed_foreign > 0 => {
+            let message = format!(
+                "the source lacks {} of the target's {} files, which is more than {limit}, and Fluvial did not write {} of \
+                 them; --dry-run lists them; to remove them, use --max-delete {needed}",
+                plan.all_removed(),
+                plan.files_before(),
+                plan.removed_foreign
+            );
+            (Reason::TooManyDeletions, message)
         }
         Refusal::TooManyDeletions => too_many(plan, ""),
         Refusal::TooManyRecentDeletions => {

@@ -13,6 +13,7 @@ use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
 use crate::registration;
+use crate::transfer::UNLIMITED;
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let operation = state.inputs.operation;
@@ -37,16 +38,35 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         );
         return state.fail(Reason::Overlap, &message);
     }
-    let sources = match mirror::sources(state, dataset, &target, &uri) {
+    let mut sources = match mirror::sources(state, dataset, &target, &uri) {
         Ok(sources) => sources,
         Err(next) => return next,
     };
+    // Only a scan that succeeds records which cluster has the sources.
+    for source in sources.iter_mut().filter(|source| source.cluster.is_none() && state.known.root.is_none()) {
+        source.cluster = registration::cluster_of(dataset).map(str::to_owned);
+    }
     let mut rules = rules::of(state);
     if operation.spec.mode == MigrateMode::Copy {
         rules.max_delete.get_or_insert(0);
+    } else if rules.delete_foreign {
+        // Half of the files is no useful limit here: a new claim may hold only what its application has made, and a
+        // database that is closed loses two of its three files. An empty source still stops the pass.
+        rules.max_delete.get_or_insert(UNLIMITED);
     }
     let task = Task::Mirror { previous_root: None, rules };
     start::copy(state, &Request { dataset, target: &target, uri, task, verify: operation.spec.verify }, &sources)
+}
+
+/// Whether a sync into a claim begins although the dataset's scan has failed. Unlike a scan, its pass accepts links that
+/// leave the source, and it reports any other fault itself.
+pub(super) fn lists_for_itself(state: &State<'_>, dataset: &Dataset) -> bool {
+    let has_folder = dataset.spec.readable_mounts().into_iter().any(|(_, source)| source.is_local());
+    let is_located = state.known.source_cluster.is_some() || registration::cluster_of(dataset).is_some();
+    state.inputs.operation.target_claim().is_some()
+        && rescan::failure(&state.known).is_some()
+        && has_folder
+        && is_located
 }
 
 /// Ends the operation with the result of its pass. The files that a failed pass has copied stay in the claim.

@@ -234,6 +234,9 @@ pub struct LocationPass {
     pub gives_up: bool,
     /// Files that the agent may not read fail the pass, even with the option `skip_unsupported`.
     pub needs_readable: bool,
+    /// The umask for new entries whose source states no mode, in place of the agent's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub umask: Option<u32>,
 }
 
 impl LocationPass {

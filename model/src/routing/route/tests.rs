@@ -31,6 +31,7 @@ fn source(cluster: &str, uri: &str) -> Source {
         filter: Default::default(),
         identity: None,
         is_home: false,
+        keeps_links: false,
         folder_access: Default::default(),
         version: None,
     };

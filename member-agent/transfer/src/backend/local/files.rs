@@ -51,6 +51,10 @@ pub(super) struct View {
     pub(super) needs_readable: bool,
     /// Modes show the owning group's rights instead of an ACL's mask.
     pub(super) reads_acls: bool,
+    /// Links that are absolute or leave the tree are listed like any other.
+    pub(super) keeps_links: bool,
+    /// Listings report what a copy of their entries loses.
+    pub(super) reports_losses: bool,
     /// The protected paths that a path of the tree could lead to.
     pub(super) protected: Protected,
     /// The access rights of the user who named the directory.

@@ -48,6 +48,7 @@ impl InPlace {
     pub(crate) fn new(root: PathBuf, access: FolderAccess, context: &TransferContext) -> Self {
         let mut tree = LocalBackend::new(root).skipping(true);
         tree.inner.view.folder_access = access;
+        tree.inner.view.keeps_links = true;
         tree = tree.protecting();
         tree.inner.calls = Calls::of(&tree.inner.name, context);
         Self { tree, temporaries: Temporaries::default(), writers: Writers::default() }

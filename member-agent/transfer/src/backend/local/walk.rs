@@ -19,11 +19,12 @@ use nix::unistd::{AccessFlags, faccessat, geteuid};
 use tokio::sync::mpsc;
 
 use super::files::{Inner, OUTSIDE, is_temporary, mtime_of, tag_of};
+use super::losses::Losses;
 use super::{acl, write};
 use crate::TransferError;
 use crate::access::{data_dirs, protected};
 use crate::backend::selector::Pass;
-use crate::backend::types::{Found, Tag, check_link};
+use crate::backend::types::{Found, Tag, check_link, check_link_target};
 
 /// The suffix of a prefix that stands for exactly one entry and everything below it. For any other prefix, all names in
 /// its directory must be read.
@@ -36,7 +37,9 @@ pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<Vec<Fou
     let (mut walk, metadata) = (Walk::new(inner, found), root_metadata(inner)?);
     match inner.single_file() {
         Some(name) if inner.view.selector.skips(name.as_str(), false) => {}
-        Some(name) => walk.accept(stat_entry("list", inner, &name, &inner.root, metadata)?, &inner.root, false)?,
+        Some(name) => {
+            walk.accept(stat_entry("list", inner, &name, &inner.root, &metadata)?, &inner.root, &metadata)?;
+        }
         None => {
             let entries = enter(&inner.root).map_err(|error| inner.failed("list", "", error))?;
             walk.read(&RelativePath::root(), entries, &[""])?;
@@ -116,12 +119,22 @@ struct Walk<'a> {
     unsent: Vec<Found>,
     temporary: Vec<Found>,
     user: u32,
+    losses: Losses,
 }
 
 impl<'a> Walk<'a> {
     fn new(inner: &'a Inner, found: &'a mpsc::Sender<Found>) -> Self {
         let (pass, user) = (inner.view.selector.pass(), geteuid().as_raw());
-        Self { inner, found, pass, open: Vec::new(), unsent: Vec::new(), temporary: Vec::new(), user }
+        Self {
+            inner,
+            found,
+            pass,
+            open: Vec::new(),
+            unsent: Vec::new(),
+            temporary: Vec::new(),
+            user,
+            losses: Losses::default(),
+        }
     }
 
     /// Walks the directories that have been found, and returns the temporary files.
@@ -133,6 +146,10 @@ impl<'a> Walk<'a> {
             let path = directory.path.clone();
             match inner.resolved(&inner.full(&path), |_, full| enter(full)) {
                 Ok(entries) => {
+                    // With `include` patterns, it is not known yet whether the directory will be listed.
+                    if inner.view.reports_losses && !inner.view.selector.has_include() {
+                        inner.skipped.extend(Losses::of_directory(&path, &inner.full(&path)));
+                    }
                     self.list(directory)?;
                     self.read(&path, entries, &[""])?;
                 }
@@ -212,9 +229,8 @@ impl<'a> Walk<'a> {
             }
         };
         let metadata = if is_followed { self.follow(directory, full) } else { metadata() };
-        let is_own = metadata.as_ref().is_ok_and(|metadata| self.reads_as_owner(metadata));
         let inspected = match metadata {
-            Ok(metadata) => stat_entry("list", inner, &path, full, metadata),
+            Ok(metadata) => stat_entry("list", inner, &path, full, &metadata).map(|found| (found, metadata)),
             // A dangling or looping link leads to no file, so nothing is lost by leaving it out.
             Err(error) if is_followed && (is_gone(&error) || error.raw_os_error() == Some(ELOOP)) => {
                 let why =
@@ -226,7 +242,7 @@ impl<'a> Walk<'a> {
             Err(error) => Err(inner.failed("list", &text, error)),
         };
         match inspected {
-            Ok(found) => self.accept(found, full, is_own),
+            Ok((found, metadata)) => self.accept(found, full, &metadata),
             Err(TransferError::NotFound { .. }) => Ok(()),
             Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&text, name, why),
             // Only the name is known. The entry is listed anyway, so that it is not mistaken for deleted.
@@ -262,7 +278,8 @@ impl<'a> Walk<'a> {
         metadata.uid() == self.user && metadata.mode() & needed == needed
     }
 
-    fn accept(&mut self, found: Found, full: &Path, is_own: bool) -> Result<(), TransferError> {
+    fn accept(&mut self, found: Found, full: &Path, metadata: &Metadata) -> Result<(), TransferError> {
+        let is_own = self.reads_as_owner(metadata);
         match found.entry {
             Entry::Directory { .. } => {
                 self.open.push(found);
@@ -271,6 +288,10 @@ impl<'a> Walk<'a> {
             Entry::File(_) if self.inner.view.protected.covers(full) => self.unreadable(found),
             Entry::File(_) if self.inner.view.reports_unreadable && !is_own && self.is_denied(full) => {
                 self.unreadable(found)
+            }
+            Entry::File(_) if self.inner.view.reports_losses && !found.path.name().is_some_and(is_temporary) => {
+                self.inner.skipped.extend(self.losses.of_file(&found.path, full, metadata));
+                self.list(found)
             }
             _ => self.list(found),
         }
@@ -354,7 +375,7 @@ pub(super) fn stat_entry(
     inner: &Inner,
     path: &RelativePath,
     full: &Path,
-    metadata: Metadata,
+    metadata: &Metadata,
 ) -> Result<Found, TransferError> {
     let refuse = |why: &str| TransferError::BadEntry {
         backend: inner.name.clone(),
@@ -362,18 +383,22 @@ pub(super) fn stat_entry(
         why: why.to_owned(),
     };
     let io = |error| inner.failed(op, path.as_str(), error);
-    let mode = || mode_of(inner, full, &metadata).map_err(io);
+    let mode = || mode_of(inner, full, metadata).map_err(io);
     let kind = metadata.file_type();
     let entry = if kind.is_dir() {
         Entry::Directory { mode: mode()? }
     } else if kind.is_file() {
         let (size, mode) = (metadata.len(), mode()?);
-        Entry::File(File { size, mtime_ns: mtime_of(&metadata), mode, digest: None })
+        Entry::File(File { size, mtime_ns: mtime_of(metadata), mode, digest: None })
     } else if kind.is_symlink() {
         let target = fs::read_link(full).map_err(io)?;
         let target = target.to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
-        let hint = "--follow-links (followLinks) takes its target instead";
-        check_link(path, target).map_err(|why| refuse(&format!("{why}; {hint}")))?;
+        if inner.view.keeps_links {
+            check_link_target(target).map_err(|why| refuse(&why))?;
+        } else {
+            let hint = "--follow-links (followLinks) takes its target instead";
+            check_link(path, target).map_err(|why| refuse(&format!("{why}; {hint}")))?;
+        }
         Entry::Symlink { target: target.to_owned() }
     } else if kind.is_fifo() {
         return Err(refuse("it is a fifo"));
@@ -382,5 +407,5 @@ pub(super) fn stat_entry(
     } else {
         return Err(refuse("it is a device"));
     };
-    Ok(Found { path: path.clone(), entry, tag: tag_of(&metadata) })
+    Ok(Found { path: path.clone(), entry, tag: tag_of(metadata) })
 }

@@ -30,7 +30,8 @@ fn check_ancestors(root: &Path, full: &Path) -> io::Result<()> {
     for component in below.parent().into_iter().flat_map(Path::components) {
         at.push(component);
         if fs::symlink_metadata(&at)?.is_symlink() {
-            return Err(io::Error::other("a parent directory is a symbolic link"));
+            // What lies behind a link is not in the tree, so the link counts as a file in the way.
+            return Err(io::Error::from_raw_os_error(nix::libc::ENOTDIR));
         }
     }
     Ok(())
@@ -65,7 +66,7 @@ pub(super) fn make_parents(root: &Path, full: &Path) -> io::Result<()> {
 
 /// Creates a directory and its parents, replacing a file that an earlier version of the tree had there.
 pub(super) fn make_directories(root: &Path, full: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(full).is_ok_and(|found| found.is_dir()) {
+    if stat_inside(root, full).is_ok_and(|found| found.is_dir()) {
         return Ok(());
     }
     fs::create_dir_all(root)?;
@@ -118,6 +119,14 @@ fn create_directory(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         result => result,
+    }
+}
+
+/// Like [`clear`], but leaves alone what lies behind a link.
+pub(super) fn remove_inside(root: &Path, full: &Path) -> io::Result<()> {
+    match check_ancestors(root, full) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(()),
+        checked => checked.and_then(|()| clear(full)),
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fluvial_base::manifest::File;
+use fluvial_base::manifest::{DIRECTORY_MODE, File};
+use fluvial_base::modes::FILE_MODE;
 use fluvial_base::own_names;
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -106,7 +107,12 @@ impl Client {
     /// What the store can keep of `attributes`, with the mode and time of `file`.
     pub(super) fn stored(&self, file: &File, attributes: &Attributes) -> Attributes {
         let mut stored = self.support.kept(attributes);
-        stored.metadata.insert(self.dialect.mode.to_owned(), format!("{:o}", file.mode));
+        // The copy of an object without a mode states none either, or a download would take the default for a real mode.
+        // The default of a marker, which is empty, is that of a directory.
+        let is_default = file.mode == FILE_MODE || (file.size == 0 && file.mode == DIRECTORY_MODE);
+        let is_unstated = is_default && attributes.has_mode.0 == Some(false);
+        let mode = if is_unstated { "none".to_owned() } else { format!("{:o}", file.mode) };
+        stored.metadata.insert(self.dialect.mode.to_owned(), mode);
         stored.metadata.insert(MTIME.to_owned(), show_seconds(file.mtime_ns));
         stored
     }
@@ -114,6 +120,7 @@ impl Client {
     /// An object's attributes. Only tags take a request.
     pub(super) async fn attributes_of(&self, object: &Object) -> Result<Attributes, TransferError> {
         let mut attributes = object.attributes.clone();
+        attributes.has_mode.0 = Some(object.permissions().is_some());
         if object.has_tags {
             match self.request("read tags", Method::GET, &object.key).flag(self.dialect.tagging).send().await {
                 Ok(reply) => attributes.read_tags(Ok(&reply.body)),

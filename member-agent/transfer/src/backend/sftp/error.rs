@@ -24,6 +24,8 @@ pub(super) enum Error {
     /// The file is not the version that was asked for.
     Changed,
     NotADirectory,
+    /// A directory above the path is a link.
+    BehindLink,
     DirectoryNotEmpty,
     /// The temporary file of an upload is gone.
     NoSuchUpload,
@@ -67,6 +69,8 @@ impl Error {
                 code: "NotADirectory".into(),
                 advice: advice::FILE_IN_THE_WAY,
             },
+            // This is what a local directory answers.
+            Self::BehindLink => TransferError::io(op, name, below, io::Error::from_raw_os_error(nix::libc::ENOTDIR)),
             Self::DirectoryNotEmpty => {
                 let code = "DirectoryNotEmpty".into();
                 TransferError::Refused { op, backend, path, code, advice: advice::DIRECTORY_IN_THE_WAY }
@@ -106,5 +110,15 @@ pub(super) fn if_possible<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error @ (Error::Lost(_) | Error::Unusable(_))) => Err(error),
         result => Ok(result.ok()),
+    }
+}
+
+/// Turns the error for [`Error::BehindLink`] into `None`, since the tree has nothing at such a path.
+pub(super) fn if_inside<T>(
+    result: std::result::Result<T, TransferError>,
+) -> std::result::Result<Option<T>, TransferError> {
+    match result {
+        Err(TransferError::Io { source, .. }) if source.kind() == io::ErrorKind::NotADirectory => Ok(None),
+        result => result.map(Some),
     }
 }

@@ -9,9 +9,10 @@ use fluvial_base::backends::SFTP;
 use fluvial_base::manifest::{Entry, File, RelativePath};
 
 use super::error::{Error, Result, if_possible, if_present};
+use super::parents::Parents;
 use super::session::{Handle, Open, Session};
 use super::wire::Stat;
-use crate::backend::types::{Found, Tag, check_link, written_mode};
+use crate::backend::types::{Found, Tag, check_link_target, written_mode};
 
 const SECOND: i64 = 1_000_000_000;
 /// The most seconds by which a file's time is advanced, to distinguish it from the versions that it replaces.
@@ -25,6 +26,7 @@ pub(super) struct Place {
     pub(super) path: RelativePath,
     /// The path at the server.
     pub(super) full: String,
+    pub(super) parents: Arc<Parents>,
 }
 
 pub(super) fn join(directory: &str, below: &str) -> String {
@@ -89,7 +91,7 @@ impl Place {
         }
         let target = String::from_utf8(self.session.read_link(&self.full).await?);
         let target = target.map_err(|_| Error::BadEntry("the target of the link is not UTF-8".to_owned()))?;
-        check_link(&path, &target).map_err(Error::BadEntry)?;
+        check_link_target(&target).map_err(Error::BadEntry)?;
         let tag = Tag(format!("link-{}", blake3::hash(target.as_bytes())));
         Ok(Found { path, entry: Entry::Symlink { target }, tag })
     }
@@ -126,7 +128,29 @@ impl Place {
     }
 
     pub(super) async fn make_directory(&self) -> Result<()> {
-        self.make_directories(&self.full, self.path.depth()).await
+        self.make_directories(&self.full, self.path.depth()).await?;
+        self.parents.remember(&self.full);
+        Ok(())
+    }
+
+    pub(super) async fn set_directory_mode(&self, mode: u32) -> Result<()> {
+        // The server would change whatever a link points to.
+        if !self.path.is_root() && self.parents.is_link(&self.session, &self.full).await? {
+            return Err(Error::NotADirectory);
+        }
+        self.session.set_stat(&self.full, mode, None).await
+    }
+
+    /// Fails if a directory between the root and this path is a link, which the server would follow.
+    pub(super) async fn check_parents(&self) -> Result<()> {
+        let above = std::iter::successors(parent(&self.full), |directory| parent(directory));
+        let above: Vec<_> = above.take(self.path.depth().saturating_sub(1)).collect();
+        for directory in above.into_iter().rev() {
+            if self.parents.is_link(&self.session, directory).await? {
+                return Err(Error::BehindLink);
+            }
+        }
+        Ok(())
     }
 
     /// Makes a request. If the file's directory is missing, creates it and repeats the request.
@@ -239,7 +263,9 @@ impl Place {
         let at = self.sibling(temporary);
         self.session.remove_file(at.as_bytes()).await?;
         self.in_directory(|| self.session.symlink(&at, target)).await?;
-        self.tidy(temporary, self.session.rename(&at, &self.full).await).await?;
+        let renamed = self.session.rename(&at, &self.full).await;
+        self.parents.forget(&self.full);
+        self.tidy(temporary, renamed).await?;
         match self.describe().await? {
             Found { entry: Entry::Symlink { target: stored }, tag, .. } if stored == target => Ok(tag),
             _ => Err(Error::BadEntry("the server does not store the link as it is".to_owned())),
@@ -248,6 +274,7 @@ impl Place {
 
     /// Removes a file, a link or an empty directory. A directory with contents stays.
     pub(super) async fn remove(&self) -> Result<()> {
+        self.parents.forget(&self.full);
         match if_present(self.stat().await)? {
             None => Ok(()),
             Some(there) if !there.is_directory() => self.session.remove_file(self.full.as_bytes()).await,

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::error::{Error, if_possible, if_present};
+use super::parents::Parents;
 use super::place::{Place, join};
 use super::pool::Pool;
 use crate::TransferError;
@@ -26,6 +27,7 @@ pub(super) struct Tree {
     pub(super) root: String,
     pub(super) pool: Arc<Pool>,
     pub(super) calls: Calls,
+    pub(super) parents: Arc<Parents>,
 }
 
 impl Tree {
@@ -33,9 +35,22 @@ impl Tree {
         join(&self.root, path.as_str())
     }
 
-    /// Runs a call on a path, with retries. An attempt runs to its end even if the caller is dropped, so that it leaves
-    /// no open handle.
+    /// Runs a call on a path, unless the path leads through a link.
     pub(super) fn run<'a, T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        &'a self,
+        op: &'static str,
+        path: &'a RelativePath,
+        call: impl FnOnce(Place) -> F + Clone + Send + Sync + 'static,
+    ) -> BoxFuture<'a, Result<T, TransferError>> {
+        self.run_listed(op, path, move |at| async move {
+            at.check_parents().boxed().await?;
+            call(at).await
+        })
+    }
+
+    /// Runs a call on a path whose parents a walk has just found to be directories, with retries. An attempt runs to its
+    /// end even if the caller is dropped, so that it leaves no open handle.
+    pub(super) fn run_listed<'a, T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &'a self,
         op: &'static str,
         path: &'a RelativePath,
@@ -46,7 +61,8 @@ impl Tree {
             let call = call.clone();
             async move {
                 let (session, permit) = self.pool.lease().await.map_err(failed)?;
-                let call = call(Place { session, path: path.clone(), full: self.full(path) });
+                let parents = self.parents.clone();
+                let call = call(Place { session, path: path.clone(), full: self.full(path), parents });
                 let call = call.inspect(move |_| drop(permit));
                 self.calls.finish(call.boxed()).await.ok_or(TransferError::Cancelled { op })?.map_err(failed)
             }
@@ -58,14 +74,14 @@ impl Tree {
     pub(super) async fn remove_all(&self) -> Result<(), TransferError> {
         let (mut levels, mut level) = (Vec::new(), vec![RelativePath::root()]);
         while !level.is_empty() {
-            let calls =
-                stream::iter(level.clone()).map(|path| async move { self.run("remove", &path, remove_files).await });
+            let calls = stream::iter(level.clone())
+                .map(|path| async move { self.run_listed("remove", &path, remove_files).await });
             let below = calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_concat().await?;
             levels.push(std::mem::replace(&mut level, below));
         }
         while let Some(level) = levels.pop() {
             let calls = stream::iter(level).map(|path| async move {
-                self.run("remove", &path, |at| async move { at.session.remove_directory(&at.full).await }).await
+                self.run_listed("remove", &path, |at| async move { at.session.remove_directory(&at.full).await }).await
             });
             calls.buffer_unordered(CONCURRENT_DIRECTORIES).try_collect::<()>().await?;
         }
@@ -75,7 +91,8 @@ impl Tree {
 
 /// Removes all that a directory holds except its directories, which it returns.
 async fn remove_files(at: Place) -> Result<Vec<RelativePath>, Error> {
-    let Place { session, path, full } = &at;
+    let Place { session, path, full, parents } = &at;
+    parents.forget(full);
     let Some(there) = if_present(session.lstat(full).await)? else { return Ok(Vec::new()) };
     if there.is_link() {
         return session.remove_file(full.as_bytes()).await.map(|()| Vec::new());

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
+use fluvial_base::manifest::{Entry, RelativePath};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -15,7 +15,7 @@ use crate::TransferError;
 use crate::backend::local::is_temporary;
 use crate::backend::selector::Selector;
 use crate::backend::skipped::SkipLog;
-use crate::backend::types::{Found, Tag};
+use crate::backend::types::{Found, Tag, check_link};
 
 /// What listings show.
 #[derive(Default)]
@@ -23,6 +23,8 @@ pub(super) struct View {
     pub(super) selector: Selector,
     /// What a dataset cannot hold is left out, instead of failing the listing.
     pub(super) skips_unsupported: bool,
+    /// Links that are absolute or leave the tree are listed like any other.
+    pub(super) keeps_links: bool,
     /// A directory that cannot be read is recorded, instead of failing the listing.
     pub(super) reports_unreadable: bool,
     /// Such a directory is a failure even if unsupported entries are left out.
@@ -96,7 +98,8 @@ impl View {
     }
 
     async fn read(&self, tree: &Tree, directory: &RelativePath) -> Result<Contents, TransferError> {
-        let names = tree.run("list", directory, |at| async move { at.session.read_directory(&at.full).await }).await?;
+        let names =
+            tree.run_listed("list", directory, |at| async move { at.session.read_directory(&at.full).await }).await?;
         let below =
             |name: &dyn Display| if directory.is_root() { name.to_string() } else { format!("{directory}/{name}") };
         let (mut contents, mut others) = (Contents::default(), Vec::new());
@@ -119,10 +122,16 @@ impl View {
         }
         // Links, and entries that the server lists without their attributes, need a lookup each.
         let look_up =
-            |path| async move { (tree.run("list", &path, |at| async move { at.describe().await }).await, path) };
+            |path| async move { (tree.run_listed("list", &path, |at| async move { at.describe().await }).await, path) };
         let mut others = stream::iter(others).map(look_up).buffer_unordered(CONCURRENT_ENTRIES);
         while let Some((described, path)) = others.next().await {
             match described {
+                Ok(Found { entry: Entry::Symlink { target }, .. })
+                    if !self.keeps_links
+                        && let Err(why) = check_link(&path, &target) =>
+                {
+                    self.unsupported(tree, path.as_str(), why)?;
+                }
                 Ok(found) => contents.entries.push(found),
                 Err(TransferError::NotFound { .. }) => {}
                 Err(TransferError::BadEntry { why, .. }) => self.unsupported(tree, path.as_str(), why)?,

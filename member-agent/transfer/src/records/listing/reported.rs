@@ -41,10 +41,12 @@ impl Listing {
         self.with("write report", |connection| connection.execute(sql, [format!("{reason:?}")]).map(drop))
     }
 
-    /// Keeps only the rows of the report that have this reason.
-    pub(crate) fn retain_reported(&self, reason: FileReason) -> Result<(), TransferError> {
-        let sql = "DELETE FROM reported WHERE reason <> ?1";
-        self.with("write report", |connection| connection.execute(sql, [format!("{reason:?}")]).map(drop))
+    /// Keeps only the rows of the report that have one of these reasons.
+    pub(crate) fn retain_reported(&self, reasons: [FileReason; 2]) -> Result<(), TransferError> {
+        let sql = "DELETE FROM reported WHERE reason NOT IN (?1, ?2)";
+        self.with("write report", |connection| {
+            connection.execute(sql, reasons.map(|reason| format!("{reason:?}"))).map(drop)
+        })
     }
 
     /// Why a path is in the report, if it is.

@@ -118,7 +118,7 @@ class Steps(ABC):
             allow_stale: If the source cannot be listed, read another copy instead of failing.
             keep_foreign: Stop rather than replace or take over a file that Fluvial did not write.
             delete_before: Remove the files that have left the source before copying, to make room.
-            delete_foreign: Remove the files that Fluvial did not write from the copy's tables and marked directories.
+            delete_foreign: Make an exact mirror: also remove files that Fluvial did not write, within `max_delete`.
             server_side: Have the store copy what its own checksums can prove. Those files get no digests.
             through: The cluster whose agent reads the source, and relays it compressed to the target's agent.
             keep_locks: Between S3 stores, keep storage classes, retention dates and legal holds.

@@ -37,6 +37,8 @@ def sync_and_wait(
         manifest = _manifest(Flow(hub, namespace, dataset), ["target"], settings)
         spec = manifest["spec"]
         del spec["from"]
+        if umask := _umask():
+            manifest["metadata"].setdefault("annotations", {})["fluvial.io/umask"] = umask
         fields = selection | {"path": spec.pop("to")["storage"].get("path"), "dryRun": spec.get("dryRun")}
         answer = ask_about(hub, namespace, source, targets, options, sync=manifest, **fields)
         run = Run(hub, kinds.MIGRATE, answer["sync"])
@@ -64,6 +66,13 @@ def sync_and_wait(
     for warning in status.get("warnings", []):
         warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
     return status
+
+
+def _umask() -> str | None:
+    """The process's umask in octal. `os.umask` cannot read it without changing it for all threads."""
+    with suppress(OSError), open("/proc/self/status", errors="replace") as status:
+        return next((line.split()[1] for line in status if line.startswith("Umask:")), None)
+    return None
 
 
 def _manifest(flow: Flow, targets: list[str], given: Json) -> Json:

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use fluvial_base::modes::FILE_MODE;
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::Client;
 use serde_json::Value;
@@ -204,7 +205,7 @@ impl<'a> Download<'a> {
                     return Ok(Some(Found { source: next, entry }));
                 }
                 Some(entry) if entry["type"] != "symlink" => at = next,
-                Some(link) if links < MAX_LINKS => {
+                Some(link) if links < MAX_LINKS && !text(&link, "target").starts_with('/') => {
                     links += 1;
                     pending.extend(names(text(&link, "target")));
                 }
@@ -217,7 +218,8 @@ impl<'a> Download<'a> {
     /// Replaces a symbolic link by its target, if the link points outside the copy and so would not work there.
     async fn follow(&self, mut item: Item) -> Result<Item> {
         let target = text(&item.entry, "target");
-        if item.entry["type"] != "symlink" || stays_inside(target, item.depth) {
+        // An absolute link means the same wherever the copy is.
+        if item.entry["type"] != "symlink" || target.starts_with('/') || stays_inside(target, item.depth) {
             return Ok(item);
         }
         item.followed.push(item.source.clone());
@@ -331,13 +333,21 @@ impl<'a> Download<'a> {
             std::os::unix::fs::symlink(text(entry, "target"), target)?;
             return Ok(Outcome::Copied);
         }
-        let file = tempfile::Builder::new().prefix(".fluvial-cp-").tempfile_in(target.parent().unwrap_or(target))?;
+        // The default mode may be one that no source has stated, so it changes no existing file, and obeys the umask.
+        let existing_mode = existing.filter(fs::Metadata::is_file).map(|old| old.permissions().mode() & 0o777);
+        let exact_mode = mode.filter(|mode| *mode != FILE_MODE).or(existing_mode);
+        let file = tempfile::Builder::new()
+            .prefix(".fluvial-cp-")
+            .permissions(Permissions::from_mode(if exact_mode.is_some() { 0o600 } else { FILE_MODE }))
+            .tempfile_in(target.parent().unwrap_or(target))?;
         let url =
             client::with_query(&format!("{}/file", self.dataset), [("path", source), ("root", self.root.as_str())]);
         let length = self.fetch(&url, file.as_file()).await?;
         ensure!(entry["size"] == length, "the hub's response ended early");
         file.as_file().set_len(length)?;
-        file.as_file().set_permissions(Permissions::from_mode(mode.unwrap_or(0o644)))?;
+        if let Some(mode) = exact_mode {
+            file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        }
         if let Ok(time) = text(entry, "mtime").parse::<jiff::Timestamp>()
             && let Ok(nanos) = u64::try_from(time.as_nanosecond())
         {

@@ -32,9 +32,11 @@ fn a_claim_that_overlaps_the_source_is_refused() {
 // Promise: kubernetes/claim-targets
 #[test]
 fn a_claim_loses_files_only_on_request() {
-    for (mode, delete_foreign, max_delete) in
-        [(MigrateMode::Copy, false, Some(0)), (MigrateMode::Sync, false, None), (MigrateMode::Sync, true, None)]
-    {
+    for (mode, delete_foreign, max_delete) in [
+        (MigrateMode::Copy, false, Some(0)),
+        (MigrateMode::Sync, false, None),
+        (MigrateMode::Sync, true, Some(crate::transfer::UNLIMITED)),
+    ] {
         let mut run = to_claim(mode, "s3://source/d", "pvc://disk", "a");
         run.world.operation.spec.delete_foreign = delete_foreign;
         let (_, message) = run.step(None);
@@ -42,4 +44,25 @@ fn a_claim_loses_files_only_on_request() {
         let Task::Mirror { rules, .. } = run.work().task() else { panic!("{mode:?} updates no mirror") };
         assert_eq!((rules.delete_foreign, rules.max_delete), (delete_foreign, max_delete), "{mode:?}");
     }
+}
+
+// Promise: sync/links
+#[test]
+fn a_claim_gets_all_links_even_if_they_have_failed_the_scan() {
+    let mut run = to_claim(MigrateMode::Sync, "pvc://old", "pvc://disk", "a");
+    let failed = serde_json::json!({ "conditions": [{
+        "type": scanned::CONDITION,
+        "status": "False",
+        "reason": scanned::SOURCE_UNREADABLE,
+        "message": "the link points outside the tree",
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }] });
+    run.world.dataset.status = Some(serde_json::from_value(failed).unwrap());
+    // The second step rebuilds the sources of the running pass.
+    for _ in 0..2 {
+        let (_, message) = run.step(None);
+        assert!(run.assigned.is_some(), "{message}");
+        assert!(run.work().sources[0].keeps_links);
+    }
+    assert!(!crate::endpoint::mount_endpoints(&run.world.dataset)[0].keeps_links, "its versions would change");
 }

@@ -1,0 +1,305 @@
+//! Folders as rsync copies them: links wherever they point, modes that no source states, and exact mirrors.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use fluvial_base::file_report::{self, ReportedFile};
+use fluvial_base::transfer::{Limit, MirrorRules};
+use fluvial_transfer::backend::Attributes;
+use fluvial_transfer::backend::local::temporary_name;
+use fluvial_transfer::copy::{Mode, copy_between};
+use fluvial_transfer::{CopyJob, CopyReport, Location, SourceMount, copy};
+
+use crate::contract::{file, path};
+use crate::support::hooked::Hooked;
+use crate::support::proxy::{Act, Proxy};
+use crate::support::sshd::Sshd;
+use crate::support::*;
+
+/// A time that an SFTP server stores exactly.
+const TIME: u64 = 1_700_000_000_000_000_000;
+
+fn with_links(mut location: Location) -> Location {
+    location.selection.keeps_links = true;
+    location
+}
+
+async fn run(bench: &Bench, job: CopyJob) -> CopyReport {
+    copy(job, bench.context()).await.unwrap()
+}
+
+fn exact(source: &Location, target: &Location, max_delete: Option<u64>) -> CopyJob {
+    let rules = MirrorRules { delete_foreign: true, is_exact: true, max_delete, ..MirrorRules::default() };
+    CopyJob { mode: Mode::Mirror { previous: None, rules }, ..mirror(source, target, None) }
+}
+
+fn rows(bench: &Bench, report: &CopyReport) -> Vec<ReportedFile> {
+    let root = report.files.rows_root.parse().ok();
+    let rows = root.into_iter().flat_map(|root| file_report::read(root, bench.blocks().getter()));
+    rows.map(|row| serde_json::from_str(&row.unwrap()).unwrap()).collect()
+}
+
+fn names(root: &Path) -> String {
+    describe(root).keys().map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ")
+}
+
+fn chmod(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// The modes of entries, in octal.
+fn modes(root: &Path, paths: &str) -> String {
+    let mode = |path| format!("{:o}", root.join(path).metadata().unwrap().mode() & 0o7777);
+    paths.split(' ').map(mode).collect::<Vec<_>>().join(" ")
+}
+
+// Promise: sync/links
+#[tokio::test(flavor = "multi_thread")]
+async fn every_link_survives_a_folder_a_bucket_and_a_server() {
+    let minio = Minio::start();
+    let server = Sshd::start(&bed("sshd"), "");
+    let disk = Bench::new();
+    for middle in [local(&disk.path("middle")), minio.location("middle"), server.location("middle")] {
+        let bench = Bench::new();
+        let root = bench.path("source");
+        write(&root, "dir/file", b"inside", 0o644, TIME);
+        write(&bench.path("outside"), "secret", b"outside", 0o600, TIME);
+        symlink(bench.path("outside"), root.join("absolute")).unwrap();
+        symlink(root.join("dir/file"), root.join("absolute-inner")).unwrap();
+        symlink("../../outside/secret", root.join("dir/outward")).unwrap();
+        symlink("/no/such/file", root.join("dangling")).unwrap();
+        let there = || mirror(&with_links(local(&root)), &middle, None);
+        let report = run(&bench, there()).await;
+        assert_eq!((report.changes.added, rows(&bench, &report)), (5, Vec::new()), "{middle:?}");
+        assert_eq!(run(&bench, there()).await.changes.unchanged, 5, "{middle:?}");
+        run(&bench, mirror(&with_links(middle.clone()), &local(&bench.path("back")), None)).await;
+        assert_same(&root, &bench.path("back"));
+
+        fs::remove_file(root.join("absolute")).unwrap();
+        assert_eq!(run(&bench, there()).await.changes.removed, 1, "{middle:?}");
+        assert_eq!(names(&bench.path("outside")), "secret");
+    }
+}
+
+// Promise: sync/links
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_read_or_written_through_a_link_at_the_target() {
+    let server = Sshd::start(&bed("sshd"), "");
+    let disk = Bench::new();
+    for (home, target) in [(disk.path(""), local(&disk.path("copy"))), (server.home(), server.location("copy"))] {
+        let bench = Bench::new();
+        let root = bench.path("source");
+        let source = with_links(local(&root));
+        let outside = home.join("outside");
+        write(&outside, "file", b"outside", 0o644, TIME);
+        write(&root, "stays", b"stays", 0o644, TIME);
+        for name in ["own", "changed"] {
+            symlink(&outside, root.join(name)).unwrap();
+        }
+        symlink(outside.join("file"), root.join("file")).unwrap();
+        run(&bench, mirror(&source, &target, None)).await;
+
+        // The source now has directories and a file in place of links: Fluvial's own, a changed one and a foreign one.
+        fs::remove_file(home.join("copy/changed")).unwrap();
+        for name in ["changed", "foreign"] {
+            symlink("../outside", home.join("copy").join(name)).unwrap();
+        }
+        server.give_to_user(&home);
+        let untouched = (describe(&outside), modes(&outside, "."));
+        for name in ["own", "changed", "file"] {
+            fs::remove_file(root.join(name)).unwrap();
+        }
+        for name in ["own", "changed", "foreign"] {
+            write(&root.join(name), "file", b"INSIDE!", 0o644, TIME);
+            write(&root.join(name), "new/large", &bytes(1, 3 << 20), 0o644, TIME);
+            chmod(&root.join(name), 0o700);
+        }
+        write(&root, "file", b"INSIDE!", 0o644, TIME);
+        assert!(!run(&bench, mirror(&source, &target, None)).await.is_complete(), "{target:?}");
+        fs::rename(root.join("foreign"), bench.path("foreign")).unwrap();
+        assert!(!run(&bench, mirror(&source, &target, None)).await.is_complete(), "{target:?}");
+        assert_eq!(fs::read(home.join("copy/own/file")).unwrap(), b"INSIDE!");
+
+        let backend = target.open_in_place().unwrap();
+        let behind = path("foreign/file");
+        assert!(backend.stat(&behind).await.is_err() && backend.read(&behind, None, 0, 9).await.is_err());
+        assert!(backend.put(&behind, &file(1), &Attributes::default(), "1".into()).await.is_err());
+        assert!(backend.set_directory_mode(&path("foreign"), 0o700).await.is_err());
+        backend.remove(&behind).await.unwrap();
+        target.open().unwrap().remove(&behind).await.unwrap();
+
+        fs::rename(bench.path("foreign"), root.join("foreign")).unwrap();
+        assert!(run(&bench, exact(&source, &target, None)).await.is_complete(), "{target:?}");
+        assert_same(&root, &home.join("copy"));
+        assert_eq!((describe(&outside), modes(&outside, ".")), untouched, "{target:?}");
+    }
+}
+
+// Promise: sync/unstated-modes
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mode_that_no_source_states_changes_nothing_and_obeys_the_umask() {
+    const LARGE: &[u8] = &[7; 3 << 20];
+    const PATHS: &str = "keys keys/equal changed large new new/small new/large stated";
+    let minio = Minio::start();
+    let disk = Bench::new();
+    write(&disk.path("folder"), "stated", b"text", 0o644, TIME);
+    run(&disk, mirror(&local(&disk.path("folder")), &minio.location("theirs"), None)).await;
+    for (key, data) in [
+        ("keys/equal", &b"text"[..]),
+        ("changed", b"text"),
+        ("new/small", b"text"),
+        ("large", LARGE),
+        ("new/large", LARGE),
+    ] {
+        minio.put(&format!("theirs/{key}"), data).await;
+    }
+    // A copy of those objects states no more than they do.
+    run(&disk, mirror(&minio.location("theirs"), &minio.location("copied"), None)).await;
+    for prefix in ["theirs", "copied"] {
+        let bench = Bench::new();
+        let proxy = Proxy::start(minio.port, |_| Act::Pass);
+        let source = minio.location_at(proxy.port, prefix);
+        let root = bench.path("target");
+        write(&root, "keys/equal", b"text", 0o600, 1);
+        write(&root, "changed", b"older text", 0o755, 1);
+        write(&root, "large", b"older text", 0o660, 1);
+        write(&root, "stated", b"text", 0o600, 1);
+        chmod(&root.join("keys"), 0o700);
+        let download = |target: &Path| CopyJob { umask: 0o027, ..mirror(&source, &local(target), None) };
+        let first = run(&bench, download(&root)).await;
+        assert_eq!(modes(&root, PATHS), "700 600 755 660 750 640 640 644", "{prefix}");
+        let heads = |key: &str| proxy.asked.lock().unwrap().contains(&format!("HEAD /bucket/{prefix}/{key}"));
+        assert!(!heads("new/small") && heads("new/large"), "a small file needs no request for its mode");
+
+        let again = run(&bench, download(&root)).await;
+        assert_eq!((again.root, again.changes.unchanged), (first.root, 6));
+        assert_eq!(modes(&root, PATHS), "700 600 755 660 750 640 640 644", "{prefix}");
+        // The version is that of the source, whatever modes the target has.
+        assert_eq!(run(&bench, download(&bench.path("empty"))).await.root, first.root);
+        assert_eq!(modes(&bench.path("empty"), ". keys keys/equal stated"), "750 750 640 644");
+    }
+}
+
+// Promise: sync/top-directory
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_top_directory_keeps_its_mode() {
+    for (before, after, reported) in [(0o755, "700", 0), (0o775, "775", 1), (0o1777, "1777", 1)] {
+        let bench = Bench::new();
+        write(&bench.path("source"), "file", b"1", 0o644, 1);
+        chmod(&bench.path("source"), 0o700);
+        fs::create_dir(bench.path("target")).unwrap();
+        chmod(&bench.path("target"), before);
+        let report = run(&bench, mirror(&local(&bench.path("source")), &local(&bench.path("target")), None)).await;
+        assert_eq!((modes(&bench.path("target"), ".").as_str(), rows(&bench, &report).len()), (after, reported));
+    }
+}
+
+// Promise: sync/delete-foreign
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exact_mirror_loses_what_the_source_lacks_within_the_limit() {
+    let minio = Minio::start();
+    let disk = Bench::new();
+    for target in [local(&disk.path("mirror")), minio.location("mirror")] {
+        let bench = Bench::new();
+        let root = bench.path("source");
+        let mut source = local(&root);
+        source.selection.filter.exclude.push("*.log".to_owned());
+        for name in ["stays", "edited", "touched"] {
+            write(&root, name, b"ours", 0o644, 1);
+        }
+        run(&bench, mirror(&source, &target, None)).await;
+        let backend = target.open_in_place().unwrap();
+        let theirs = "edited old/deep/a logs/b logs/b.log was-file was-directory/c .fluvial-versions/claim _catalog/d";
+        for (name, data) in theirs.split(' ').map(|name| (name, "theirs")).chain([("touched", "THEM")]) {
+            backend.put(&path(name), &file(data.len() as u64), &Attributes::default(), data.into()).await.unwrap();
+        }
+        for name in ["edited", "touched"] {
+            fs::remove_file(root.join(name)).unwrap();
+        }
+        for name in ["was-file/new", "was-directory"] {
+            write(&root, name, b"new", 0o644, 1);
+        }
+        for limit in [None, Some(5)] {
+            let stopped = run(&bench, exact(&source, &target, limit)).await;
+            assert_eq!((stopped.stopped_by, stopped.changes.all_removed()), (Some(Limit::Deletions), 6), "{target:?}");
+            backend.stat(&path("old/deep/a")).await.unwrap();
+        }
+        let done = run(&bench, exact(&source, &target, Some(6))).await;
+        assert_eq!((done.is_complete(), done.changes.all_removed()), (true, 6), "{:?}", rows(&bench, &done));
+        run(&bench, mirror(&target, &local(&bench.path("back")), None)).await;
+        let expected = ".fluvial-versions .fluvial-versions/claim _catalog _catalog/d logs logs/b.log stays was-directory \
+                        was-file was-file/new";
+        assert_eq!(names(&bench.path("back")), expected, "{target:?}");
+    }
+}
+
+// Promise: sync/delete-foreign
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_source_does_not_clear_somebody_elses_folder() {
+    let bench = Bench::new();
+    fs::create_dir(bench.path("source")).unwrap();
+    write(&bench.path("target"), "theirs", b"1", 0o644, 1);
+    let report = run(&bench, exact(&local(&bench.path("source")), &local(&bench.path("target")), Some(9))).await;
+    assert_eq!((report.stopped_by, names(&bench.path("target")).as_str()), (Some(Limit::Deletions), "theirs"));
+}
+
+// Promise: sync/leftovers
+#[tokio::test(flavor = "multi_thread")]
+async fn temporary_files_of_an_earlier_pass_go_before_the_first_write() {
+    let bench = Bench::new();
+    write(&bench.path("source"), "file", b"1", 0o644, 1);
+    let leftover = bench.path("target").join(temporary_name());
+    write(&bench.path("target"), leftover.file_name().unwrap().to_str().unwrap(), b"half", 0o600, 1);
+    let job = mirror(&local(&bench.path("source")), &local(&bench.path("target")), None);
+    let was_gone = Arc::new(AtomicBool::new(false));
+    let seen = was_gone.clone();
+    let written = bench.path("target/file");
+    let target = Hooked::new(job.open_target().unwrap(), move |_| {
+        seen.fetch_or(!leftover.exists() && !written.exists(), Ordering::SeqCst);
+        true
+    });
+    let sources = job.sources.iter().map(SourceMount::open).collect::<Result<_, _>>().unwrap();
+    assert!(copy_between(job, bench.context(), sources, Arc::new(target)).await.unwrap().is_complete());
+    assert!(was_gone.load(Ordering::SeqCst));
+}
+
+// Promise: sync/lost-metadata
+#[tokio::test(flavor = "multi_thread")]
+async fn hard_links_acls_and_extended_attributes_are_reported() {
+    // Version 2, and the entries for the owner, the user 1, the group, the mask and all others.
+    const ACL: &[u8] = b"\x02\0\0\0\x01\0\x06\0\0\0\0\0\x02\0\x04\0\x01\0\0\0\x04\0\x04\0\0\0\0\0\x10\0\x04\0\0\0\0\0\x20\0\0\0\0\0\0\0";
+    let bench = Bench::new();
+    let root = bench.path("source");
+    for name in ["plain", "one", "linked-outside", "dir/acl", "labelled"] {
+        write(&root, name, b"1", 0o644, 1);
+    }
+    fs::hard_link(root.join("one"), root.join("two")).unwrap();
+    fs::hard_link(root.join("linked-outside"), bench.path("outside")).unwrap();
+    xattr::set(root.join("dir/acl"), "system.posix_acl_access", ACL).unwrap();
+    for name in ["dir", "labelled"] {
+        xattr::set(root.join(name), "user.origin", b"camera").unwrap();
+    }
+    let mut source = local(&root);
+    source.selection.reports_losses = true;
+    // The later passes have nothing to copy, the last one lists only one file, and the losses remain.
+    let mut previous = None;
+    for (added, changed_prefixes) in [(6, Vec::new()), (0, Vec::new()), (0, vec!["plain".to_owned()])] {
+        let job = mirror(&source, &local(&bench.path("target")), previous.as_ref());
+        let report = run(&bench, CopyJob { keeps_listings: true, changed_prefixes, ..job }).await;
+        previous = Some(report.clone());
+        let found = rows(&bench, &report);
+        let expected =
+            [("dir", "extended"), ("dir/acl", "ACL"), ("labelled", "extended"), ("one", "hard"), ("two", "hard")];
+        assert_eq!(
+            (report.is_complete(), report.changes.added, found.len()),
+            (true, added, expected.len()),
+            "{found:?}"
+        );
+        for (row, (path, word)) in found.iter().zip(expected) {
+            assert!(row.path == path && row.message.contains(word), "{row:?}");
+        }
+    }
+}

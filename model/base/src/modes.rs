@@ -1,0 +1,62 @@
+//! Decides the modes of a copy's entries where the source does not settle them.
+
+/// The mode that a version records for a file whose source states none.
+pub const FILE_MODE: u32 = 0o644;
+/// The umask that leaves [`FILE_MODE`] and the default mode of a directory as they are.
+pub const USUAL_UMASK: u32 = 0o022;
+
+/// The bits that let other users than the owner create entries in a directory.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+/// Setuid, setgid, the sticky bit and the owner's rights.
+const SPECIAL_AND_OWNER: u32 = 0o7700;
+
+/// The mode of an entry whose source states none: the one that the entry has, or else `default` less the umask.
+#[must_use]
+pub fn unstated(default: u32, existing: Option<u32>, umask: u32) -> u32 {
+    existing.unwrap_or(default & !umask)
+}
+
+/// The mode for an existing top directory of a copy, which then shows others no more than the source's does. `None` if
+/// that would shut out users who may write there, so that the directory must stay as it is.
+#[must_use]
+pub fn narrowed_top(existing: u32, source: u32) -> Option<u32> {
+    let narrowed = existing & (source | SPECIAL_AND_OWNER | WRITABLE_BY_OTHERS);
+    (narrowed == existing || existing & WRITABLE_BY_OTHERS == 0).then_some(narrowed)
+}
+
+/// Parses a umask in octal.
+#[must_use]
+pub fn parse_umask(text: &str) -> Option<u32> {
+    u32::from_str_radix(text.trim(), 8).ok().filter(|umask| *umask <= 0o777)
+}
+
+/// The umask in the text of Linux's `/proc/PID/status`.
+#[must_use]
+pub fn umask_in_status(status: &str) -> Option<u32> {
+    parse_umask(status.lines().find_map(|line| line.strip_prefix("Umask:"))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_top_directory_is_narrowed_unless_it_is_shared() {
+        for (existing, source, expected) in [
+            (0o755, 0o700, Some(0o700)),
+            (0o2755, 0o750, Some(0o2750)),
+            (0o700, 0o755, Some(0o700)),
+            (0o775, 0o755, Some(0o775)),
+            (0o775, 0o700, None),
+            (0o1777, 0o700, None),
+        ] {
+            assert_eq!(narrowed_top(existing, source), expected, "{existing:o} from {source:o}");
+        }
+    }
+
+    #[test]
+    fn a_umask_has_only_permission_bits() {
+        assert_eq!(umask_in_status("Name:\tsh\nUmask:\t0027\nState:\tR\n"), Some(0o027));
+        assert_eq!(["", "8", "1000"].map(parse_umask), [None; 3]);
+    }
+}
