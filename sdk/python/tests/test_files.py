@@ -1,3 +1,4 @@
+import contextlib
 import errno
 import io
 import mmap
@@ -124,6 +125,20 @@ def test_odd_names_are_signed_correctly(folder):
     assert [nearest.read(version, f"odd/{name}", {}) for name in ODD] == [name.encode() for name in ODD]
 
 
+def test_a_mount_is_not_read_through_a_link_that_leaves_it(tmp_path):
+    (tmp_path / "mount").mkdir()
+    (tmp_path / "mount/file").write_text("inside")
+    (tmp_path / "secret").write_text("outside")
+    for name, target in {"inner": "file", "absolute": tmp_path / "secret", "up": ".."}.items():
+        (tmp_path / "mount" / name).symlink_to(target)
+    mounted = Mounted(tmp_path / "mount")
+    assert mounted.read("inner", None, None) == b"inside" and mounted.entries("")["up"]["destination"] == ".."
+    for call in (mounted.stat, mounted.open, mounted.entries, lambda path: mounted.read(path, None, None)):
+        for path in ("absolute", "up/secret"):
+            with pytest.raises(FileNotFoundError):
+                call(path)
+
+
 def test_remote_files_behave_like_local_ones():
     rng, requests = random.Random(0), []
     remote = RemoteFile(len(LARGE), lambda start, end: requests.append(start) or LARGE[start:end], lambda *_: False)
@@ -211,15 +226,14 @@ def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(folder, monkey
     assert [top for top, _, _ in fs.walk(folder.url(""), maxdepth=1)] == ["default/folder"]
 
 
-def test_a_file_that_vanishes_from_a_mount_is_left_out_of_its_listing(tmp_path):
-    class Racing(Mounted):
-        def stat(self, path):
-            (tmp_path / "temporary").unlink(missing_ok=True)
-            return super().stat(path)
-
+def test_a_file_that_vanishes_from_a_mount_is_left_out_of_its_listing(tmp_path, monkeypatch):
     for name in ("kept", "temporary"):
         (tmp_path / name).touch()
-    assert list(Racing(tmp_path).entries("")) == ["kept"]
+    listed = list(os.scandir(tmp_path))
+    (tmp_path / "temporary").unlink()
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "scandir", lambda _: contextlib.nullcontext(listed))
+        assert list(Mounted(tmp_path).entries("")) == ["kept"]
 
 
 @needs_root

@@ -70,21 +70,31 @@ def _named(descriptor: int, name: str) -> io.FileIO:
     return file
 
 
+def _described(found: os.stat_result) -> Json:
+    if stat.S_ISDIR(found.st_mode):
+        return {"type": "directory", "size": 0}
+    return {"type": "file", "size": found.st_size, "mtime": found.st_mtime}
+
+
 class Mounted:
     """A mount on this machine. Opening a file in its `cache` saves the round trip to the mount process."""
 
     def __init__(self, directory: Path, cache: ShortCircuit | None = None) -> None:
         self.directory, self.cache = directory, cache
 
+    def _inside(self, path: str) -> str:
+        """The path on this machine, unless a link leads it out of the dataset."""
+        local = f"{self.directory}/{path}"
+        if not Path(os.path.realpath(local)).is_relative_to(os.path.realpath(self.directory)):
+            raise os_error(errno.ENOENT, local)
+        return local
+
     def stat(self, path: str) -> Json:
-        found = (self.directory / path).stat()
-        if stat.S_ISDIR(found.st_mode):
-            return {"type": "directory", "size": 0}
-        return {"type": "file", "size": found.st_size, "mtime": found.st_mtime}
+        return _described(os.stat(self._inside(path)))
 
     def entries(self, path: str) -> dict[str, Json]:
         found: dict[str, Json] = {}
-        with os.scandir(self.directory / path) as entries:
+        with os.scandir(self._inside(path)) as entries:
             for entry in entries:
                 if entry.name.startswith(TEMPORARY_PREFIX) and not self.cache:
                     continue
@@ -93,19 +103,19 @@ class Mounted:
                     found[entry.name] = (
                         {"type": "link", "size": 0, "destination": os.readlink(entry)}
                         if entry.is_symlink()
-                        else self.stat(posixpath.join(path, entry.name))
+                        else _described(entry.stat())
                     )
         return found
 
     def open(self, path: str) -> LocalFile:
         cached, local = self.cache and self.cache.open(path), f"{self.directory}/{path}"
-        return LocalFile(_named(cached[1], local) if cached else io.FileIO(local))
+        return LocalFile(_named(cached[1], local) if cached else io.FileIO(self._inside(path)))
 
     def read(self, path: str, start: int | None, end: int | None) -> bytes:
         if start is None and end is None:
             if self.cache and (data := self.cache.read(path)) is not None:
                 return data
-            with io.FileIO(f"{self.directory}/{path}") as file:
+            with io.FileIO(self._inside(path)) as file:
                 return file.readall()
         return read_slice(self.open(path), start, end)
 
