@@ -267,7 +267,8 @@ pub(super) fn ended(
     report: &MigrateReport,
 ) -> Result<String, (Reason, String)> {
     let (now, spec) = (state.inputs.now, &state.inputs.operation.spec);
-    let (is_complete, remarks) = (report.phase == MigratePhase::Done, accounts::record(state, work, report));
+    let is_complete = report.phase == MigratePhase::Done;
+    let mut remarks = accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
     if result.has_rewrites && work.root.is_none() {
@@ -275,6 +276,9 @@ pub(super) fn ended(
     }
     if result.changes.replaced_foreign + result.changes.taken_over > 0 && !remarks.contains("op report") {
         done += &format!("; see `fluvial op report {}`", state.inputs.operation.metadata.name);
+    }
+    if result.account().foreign > 0 && location_sync::applies(state.inputs.operation) && !spec.delete_foreign {
+        remarks += "; --delete-foreign removes the files that the source lacks";
     }
     // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
     let had_files =
