@@ -42,13 +42,14 @@ for day in monday tuesday; do
   fluvial sync ./db.sql --to "s3://archive/dumps/$day.sql"
 done
 fluvial sync ./db.sql --to s3://archive/dumps
-fluvial sync ./db.sql --to s3://archive/dumps/all.sql/
-test "$(fluvial ls s3://archive/dumps | xargs)" = 'all.sql/ db.sql monday.sql tuesday.sql'
+test "$(fluvial ls s3://archive/dumps | xargs)" = 'db.sql monday.sql tuesday.sql'
+fluvial sync ./db.sql --to s3://archive/all.sql/
+test "$(fluvial ls s3://archive/all.sql/)" = db.sql
 fluvial sync s3://archive/dumps/monday.sql --to ./out/restored.sql
 test "$(cat out/restored.sql)" = monday
 
 # A prefix may contain #.
 fluvial sync ./project/keys --to 's3://archive/c#/#1'
 fluvial sync ./project/2026 --to 's3://archive/c#/#2'
-test "$(fluvial ls 's3://archive/c#' | xargs)" = '#1/ #2/'
+test "$(fluvial ls 's3://archive/c#' | xargs)" = '#1/ #2/ .fluvial-versions/'
 fluvial verify ./project/keys 's3://archive/c#/#1'
