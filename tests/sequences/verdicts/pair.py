@@ -178,9 +178,13 @@ class Pair:
         rows = json.loads(self.fleet.must("op", "report", name, "--output=json"))
         return [Row(row["path"], row["reason"], row["message"]) for row in rows]
 
+    def query(self, sql: str) -> list[dict[str, Any]]:
+        """A program without the table has no rows, which breaks a rule and does not end the run."""
+        result = self.fleet.run("query", "--output=json", sql)
+        return list(json.loads(result.output)) if result.ok else []
+
     def listed_in_sql(self) -> list[Row]:
-        result = self.fleet.run("query", "--output=json", "select path, reason from copy_entries")
-        return [Row(row["path"], row["reason"]) for row in json.loads(result.output)] if result.ok else []
+        return [Row(row["path"], row["reason"]) for row in self.query("select path, reason from copy_entries")]
 
     def outcome(self, name: str, result: Result | None = None) -> Outcome:
         """Without a result, it is that of the last pass of an operation that goes on."""

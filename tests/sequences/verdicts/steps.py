@@ -217,17 +217,22 @@ class Protect(Options, Step):
         outcome = Outcome(result.ok, result.said)
         if pair.fleet.run("get", "copyrule", "rule").ok:
             pair.rule = options
-            self._add_last_pass(pair, outcome)
+            self._add_account(pair, outcome)
         return session.judge(Pass(pair, "rule", options, outcome))
 
-    def _add_last_pass(self, pair: Pair, outcome: Outcome) -> None:
+    def _add_account(self, pair: Pair, outcome: Outcome) -> None:
+        """A rule that finds its copy current runs no pass, so the account is that of the copy."""
+        outcome.rows = pair.listed_in_sql()
+        columns = 'at_source as source, at_target as target, equal, copied, left_out as "leftOut", failed'
+        for account in pair.query(f"select {columns} from copy_accounts"):
+            outcome.status = {"account": account}
         dataset = pair.fleet.get("copyrule", "rule")["spec"]["datasets"]["names"][0]
         for task in pair.fleet.get("dataset", dataset)["status"].get("protection", {}).get("tasks", []):
             last = pair.outcome(task["operation"])
-            outcome.rows = last.rows
-            outcome.status = last.status
             if not outcome.ok and last.status.get("phase") == "Failed":
                 outcome.reason = last.reason
+                outcome.rows = last.rows
+                outcome.status = last.status
 
 
 @dataclass(frozen=True)
