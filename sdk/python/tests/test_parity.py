@@ -23,6 +23,7 @@ STEP = [Flow.run, Run.wait, Cron]
 FS = fluvial.FluvialFileSystem
 KEEP = {f"keep-{period}": "keep" for period in ("last", "hourly", "daily", "weekly", "monthly", "yearly")}
 ACCESS = dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "options")
+PATTERN_FILES = dict.fromkeys(("include-from", "exclude-from"), "a program reads the file, and passes its lines")
 PINNED = [Dataset.at, {"root": "version"}]
 
 # A flag matches a parameter or a method of its name, also in the plural and without `no-`. A dict has the other names;
@@ -50,8 +51,14 @@ COUNTERPARTS = {
     "storage drain": [Storage.drain, {"undo": "drained"}],
     "storage adopt": [Storage.adopt],
     **{name: [getattr(Dataset, name), *STEP] for name in ("migrate", "backup")},
-    "verify": [Dataset.verify, Client.compare, *STEP, ACCESS],
-    "sync": [Client.sync, Dataset.sync, *STEP, {"no-delete": "no_delete", "no-sign-request": "no_sign_request"}],
+    "verify": [Dataset.verify, Client.compare, *STEP, ACCESS, PATTERN_FILES],
+    "sync": [
+        Client.sync,
+        Dataset.sync,
+        *STEP,
+        PATTERN_FILES,
+        {"no-delete": "no_delete", "no-sign-request": "no_sign_request"},
+    ],
     "dataset remove-copy": [Dataset.remove_copy, {"from": "storage"}],
     "cutover": [Dataset.cutover, Client.cutover_lost, *STEP, {"yes": "nothing is asked"}],
     "restore": [Dataset.restore, *STEP, {"from": "from_dataset"}],
@@ -65,6 +72,7 @@ COUNTERPARTS = {
         dict.fromkeys(("option", "secret-option"), "create_dataset and create_storage take them"),
         dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "they are options of datasets and storages"),
         dict.fromkeys(("include", "exclude", "follow-links"), "create_dataset takes them"),
+        PATTERN_FILES,
     ],
     "placement create": [Client.create_placement, Placement.wait],
     "mount": [Dataset.mount, {"detach": "a mount lasts unless it is used in `with`"}],

@@ -103,4 +103,7 @@ async def _is_own_fleet(hub: AsyncTransport) -> bool:
 
 def _real(argument: str) -> str:
     scheme, is_uri, path = argument.partition("://")
-    return f"file://{os.path.realpath(path)}" if is_uri and scheme in ("file", "local") else argument
+    if not is_uri or scheme not in ("file", "local"):
+        return argument
+    real = os.path.realpath(path)
+    return f"file://{real}/" if path.endswith("/") and real != "/" else f"file://{real}"
