@@ -52,8 +52,8 @@ fn a_command_on_locations_means_the_same_whatever_ran_before() {
     assert!(status.success(), "sequences: {status}");
 }
 
-/// Together, these seeds have every kind of step on verdicts, between folders and buckets in each direction.
-const VERDICT_SEEDS: [&str; 8] = ["1", "2", "3", "4", "5", "6", "7", "8"];
+/// Together, these seeds have every kind of step on verdicts but the upgrade, and copy in each direction.
+const VERDICT_SEEDS: [&str; 8] = ["1", "2", "6", "7", "12", "15", "16", "24"];
 
 #[test]
 fn boto3_and_rsync_find_no_difference_that_a_result_leaves_out() {

@@ -16,10 +16,10 @@ class Case:
     copy: Entry | None
     # Nothing but the object's tags has changed since it was copied, and no pass has run with `--read-source` since.
     is_retagged: bool
-    # Another tool wrote the object at the target, and Fluvial has not written it since.
-    is_taken_over: bool
     # The writer added the file during the command, and no cutover has switched.
     is_racing: bool
+    # An earlier release wrote the object, and no pass has written it since.
+    is_of_earlier_release: bool
     is_in_folder: bool
     # The target has a directory of this name.
     has_directory: bool
@@ -45,12 +45,12 @@ LIMITS: dict[str, Callable[[Case], bool]] = {
     "setuid and setgid": lambda case: case.differs_in("mode") and case.is_only_setuid(),
     "classes without --keep-locks": lambda case: case.difference.detail == "StorageClass",
     # docs/semantics/accounts.md, "Limits"
+    "losses of an earlier release": lambda case: (
+        case.differs_in("attribute", "mode", "time") and case.is_of_earlier_release
+    ),
     "a folder keeps no attributes": lambda case: case.differs_in("attribute") and case.is_in_folder,
     # docs/semantics/sync.md, "Passes"
     "only the tags have changed": lambda case: case.difference.detail.startswith("tag:") and case.is_retagged,
-    "metadata of an object that was taken over": lambda case: (
-        case.differs_in("attribute", "mode", "time") and case.is_taken_over
-    ),
     # docs/semantics/sync.md, "Keys between buckets"
     "Hadoop's marker becomes a directory": lambda case: case.differs_in("missing") and case.is_marker_by_type(),
     # docs/semantics/migrations.md, "source-changed"

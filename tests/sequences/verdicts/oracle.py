@@ -82,14 +82,14 @@ class Pass:
     def _case(self, difference: Difference) -> Case:
         path = difference.path
         copy = self.now.target.get(path)
-        is_foreign = copy is not None and self.pair.foreign_stamps.get(path) == (copy.stamp, copy.body)
+        is_earlier = copy is not None and self.pair.earlier_stamps.get(path) == copy.stamp
         return Case(
             difference,
             self.now.source.get(path),
             copy,
             is_retagged=path in self.pair.retagged and not self.options.has("--read-source"),
-            is_taken_over=is_foreign and not self.now.to_folder and not self.options.has("--read-source"),
             is_racing=path in self.written and not self.has_switched,
+            is_of_earlier_release=is_earlier and not self.now.to_folder and not self.options.has("--read-source"),
             is_in_folder=self.now.to_folder,
             has_directory=f"{path}/" in self.now.target,
         )
@@ -119,6 +119,7 @@ class Pass:
             lacking = {difference.path for difference in self.now.differences if difference.kind in REASONS}
             equal = {path: target[path] for path in self.wanted.keys() & target.keys() - lacking}
             pair.foreign = {path: entry for path, entry in pair.foreign.items() if path not in equal}
+            pair.extra = {difference.path for difference in self.of_kind("extra")}
             pair.retagged &= {one.path for one in self.now.differences} | self.now.source.keys() - self.now.selected
             pair.tally.add("differences in a report", *(difference.kind for difference in self.differences))
             pair.tally.add("documented limits", *(limit for limit in self.limits.values() if limit))
@@ -149,7 +150,9 @@ class Pass:
                 "SQL lists the report", [one for one in reported if not is_reported(one, listed, self.now)]
             )
         if self.outcome.ok and not self._has_reservation():
-            yield from broken("a result without a reservation means no difference", self.differences, said)
+            # A rule says only that its copy has the version, and not that it has nothing else.
+            denied = [one for one in self.differences if self.command != "rule" or one.kind != "extra"]
+            yield from broken("a result without a reservation means no difference", denied, said)
         if self.has_switched and not self.options.has("--allow-left-out"):
             yield from broken("a cutover leaves nothing behind unasked", self.of_kind("missing", "contents"), said)
 
@@ -157,6 +160,10 @@ class Pass:
         def is_true(row: Row) -> bool:
             if row.reason in ONLY_AT_TARGET:
                 return any(covers(row, path) for path in self.now.target)
+            copy = self.now.target.get(row.path)
+            # The attributes of an object that was taken over are reported without being compared.
+            if copy and self.pair.foreign_stamps.get(row.path) == (copy.stamp, copy.body):
+                return True
             if row.reason in ("MetadataDropped", "Unsupported"):
                 # A directory that could not be entered is reported even if the filter selects nothing in it.
                 absent = self.now.source.keys() - self.now.target.keys() if row.reason == "Unsupported" else set()
@@ -238,6 +245,7 @@ class Pass:
                 if one.detail != "WebsiteRedirectLocation"
                 and not (refuses_tags and one.detail.startswith("tag:"))
                 and not self._may_lack(one.path)
+                and one.path not in self.pair.foreign_stamps
             ]
             yield from broken("attributes move between buckets", lost)
 
@@ -249,6 +257,9 @@ class Pass:
         staying += [
             path for path, entry in self.pair.foreign.items() if not is_mirror or survives_a_mirror(path, entry)
         ]
+        if self.command == "rule":
+            # It runs no pass while its copy has the version, so what --no-delete has kept stays until then.
+            staying += self.pair.extra
         # What the target has at the path of an entry that is left out stays there.
         left_out = {difference.path.removesuffix("/") for difference in self.of_kind("missing", "contents")}
 

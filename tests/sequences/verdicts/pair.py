@@ -107,7 +107,11 @@ class Pair:
         # What the test has written to the target, while it is not part of the copy, and the stamps of all such writes.
         self.foreign: Entries = {}
         self.foreign_stamps: dict[str, tuple[str, bytes]] = {}
+        # The stamps of what an earlier release has written.
+        self.earlier_stamps: dict[str, str] = {}
         self.retagged: set[str] = set()
+        # What only the target had after the last pass.
+        self.extra: set[str] = set()
         # What the last pass has copied, if it was complete.
         self.copied: Entries | None = None
         # The source at the cutover.

@@ -378,6 +378,7 @@ class Upgrade(Step):
         else:
             tagged = {}
         copied = self._sync_with_earlier(pair, options)
+        pair.earlier_stamps = {path: entry.stamp for path, entry in pair.target_entries.items()}
         pair.fleet.upgrade(session.runner.program)
         # Some stores have times in seconds, in which a second write must show.
         time.sleep(1)
