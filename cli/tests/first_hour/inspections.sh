@@ -46,6 +46,8 @@ grep 'Missing .*deep/2' said
 test "$(fluvial verify ./a ./b >said 2>&1 || echo $?)" = 1
 fails '2 different' fluvial verify ./b s3://archive/a
 says '1 equal' fluvial verify ./a ./b --exclude '*' --include '*/empty'
+mkdir -p with-link with-directory/d && ln -s elsewhere with-link/d && : >with-directory/d/theirs
+fails '1 missing, 1 only at the target' fluvial verify ./with-link ./with-directory
 fails absent fluvial verify ./a ./absent
 printf cat >kitten
 says '1 equal' fluvial verify ./kitten s3://raw/photos/cat.jpg

@@ -156,7 +156,9 @@ fn is_recorded_as(recorded: &Entry, expected: &Entry) -> bool {
 /// Whether a path may exist although the listing lacks it.
 pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool, TransferError> {
     for path in std::iter::successors(Some(path.clone()), RelativePath::parent) {
-        if listing.reported(&path)?.is_some_and(FileReason::is_failure) {
+        // A comparison adds its own findings to the report, and those hide nothing.
+        let is_finding = |reason| matches!(reason, FileReason::Missing | FileReason::Different);
+        if listing.reported(&path)?.is_some_and(|reason| reason.is_failure() && !is_finding(reason)) {
             return Ok(true);
         }
     }
