@@ -145,7 +145,7 @@ impl Extras<'_> {
         if is_directory && job.is_volume && path.as_str() == LOST_AND_FOUND {
             return Ok(());
         }
-        if verbatim::stands_for_directory(self.shared, path)? {
+        if verbatim::stands_for_directory(self.shared, path)? && !self.filters.is_excluded(there) {
             self.account.target -= 1;
             return Ok(());
         }
