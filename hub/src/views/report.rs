@@ -7,6 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use fluvial_model::copies::cutover::RESERVED;
 use fluvial_model::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_model::kinds::{DataMigrate, Dataset, Operation};
+use fluvial_model::manifest::RelativePath;
 use fluvial_model::resource::Resource;
 use fluvial_raft::Consistency;
 use serde_json::{Map, Value, json};
@@ -86,7 +87,12 @@ fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Op
     if row.get("reason") != Some(&json!(FileReason::Foreign)) {
         return Some(row);
     }
-    let path = std::path::Path::new(row.get("path")?.as_str()?);
+    let name = row.get("path")?.as_str()?;
+    if RelativePath::parse(name).is_err() {
+        // No dataset can have such a key, so it needs no exclusion to stay somebody else's.
+        return Some(row);
+    }
+    let path = std::path::Path::new(name);
     if excluded.iter().any(|excluded| path.starts_with(excluded)) {
         return None;
     }
