@@ -9,7 +9,7 @@ use clap::Args;
 use fluvial_kinds::display::amount;
 use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, Storage, StorageChoice};
+use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, Home, Storage, StorageChoice};
 use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
 use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
@@ -383,14 +383,23 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
             .as_ref()
             .filter(|report| report.left_out > 0)
             .map(|report| format!("; {}; see `fluvial dataset report {name}`", output::plain(&report.line())));
+        let homes = status.homes.iter().filter(|home| state.storages.contains(&home.storage));
+        let differences: String = homes.filter_map(reservation).collect();
         return format!(
-            "{name}: {copies} of version {}, in {}{}",
+            "{name}: {copies} of version {}, in {}{differences}{}",
             status.version,
             output::plain(&state.storages.join(", ")),
             left_out.unwrap_or_default()
         );
     }
     format!("{}: {copies} each", output::count(datasets, "dataset", "datasets"))
+}
+
+/// A clause on how a copy differs from its source, if it does.
+fn reservation(home: &Home) -> Option<String> {
+    let account = home.account.as_ref().filter(|account| !account.counts.reservations().is_empty())?;
+    let verdict = account.counts.qualify(&format!("the copy in {} matches its source", home.storage));
+    Some(format!("; {} (see the table copy_entries)", output::plain(&verdict)))
 }
 
 fn keep_text(seconds: u32) -> String {
