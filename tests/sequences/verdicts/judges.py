@@ -112,7 +112,7 @@ class Comparison:
         self.is_between_buckets = not (self.from_folder or self.to_folder)
         self._rules = selection.rules
         self.selected = self.select(self.source.keys() | self.target.keys())
-        if selection.selects_files and self.is_between_buckets:
+        if selection.selects_files and self.is_between_buckets and "--include=*/" not in selection.flags:
             self.selected = {path for path in self.selected if not path.endswith("/")}
         if isinstance(source, Folder) and isinstance(target, Folder):
             found = set(self._by_rsync(source.root, target.root, selection.rules))

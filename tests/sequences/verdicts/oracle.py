@@ -185,15 +185,14 @@ class Pass:
 
         source = set(self.now.counted(self.wanted))
         lacking = {difference.path for difference in self.of_kind("missing", "contents")} & source
-        if not self.now.is_between_buckets:
-            # A directory that could not be read or made is one entry. It stands for those in it that have no row.
-            named = {row.path.removesuffix("/") for row in self.outcome.rows if row.reason in NOT_COPIED}
-            directories = {path for entry in self.now.source for path in parents(f"{entry}.")} - source
-            directories = {path for path in directories if as_reported(path[:-1]) in named and path[:-1] not in source}
-            unnamed = {path for path in lacking if as_reported(path).removesuffix("/") not in named}
-            inside = {path for path in unnamed if path.startswith(tuple(directories))}
-            source = source - inside | directories
-            lacking = lacking - inside | directories
+        # A directory that could not be read or made is one entry. It stands for those in it that have no row.
+        named = {row.path.removesuffix("/") for row in self.outcome.rows if row.reason in NOT_COPIED}
+        directories = {path for entry in self.now.source for path in parents(f"{entry}.")} - source
+        directories = {path for path in directories if as_reported(path[:-1]) in named and path[:-1] not in source}
+        unnamed = {path for path in lacking if as_reported(path).removesuffix("/") not in named}
+        inside = {path for path in unnamed if path.startswith(tuple(directories))}
+        source = source - inside | directories
+        lacking = lacking - inside | directories
         expected = {
             ("source",): len(source),
             ("target",): len(self.now.counted(self.now.target)),
