@@ -20,8 +20,10 @@ class Case:
     is_racing: bool
     # An earlier release wrote the object, and no pass has written it since.
     is_of_earlier_release: bool
+    # Another tool wrote the object at the target, and Fluvial has not written it since.
+    is_taken_over: bool
     is_in_folder: bool
-    # The target has a directory of this name.
+    # Both ends have a directory of this name.
     has_directory: bool
 
     def differs_in(self, *kinds: str) -> bool:
@@ -50,6 +52,7 @@ LIMITS: dict[str, Callable[[Case], bool]] = {
     ),
     "a folder keeps no attributes": lambda case: case.differs_in("attribute") and case.is_in_folder,
     # docs/semantics/sync.md, "Passes"
+    "time of an object that was taken over": lambda case: case.differs_in("time") and case.is_taken_over,
     "only the tags have changed": lambda case: case.difference.detail.startswith("tag:") and case.is_retagged,
     # docs/semantics/sync.md, "Keys between buckets"
     "Hadoop's marker becomes a directory": lambda case: case.differs_in("missing") and case.is_marker_by_type(),

@@ -83,6 +83,7 @@ class Pass:
         path = difference.path
         copy = self.now.target.get(path)
         is_earlier = copy is not None and self.pair.earlier_stamps.get(path) == copy.stamp
+        is_foreign = copy is not None and self.pair.foreign_stamps.get(path) == (copy.stamp, copy.body)
         return Case(
             difference,
             self.now.source.get(path),
@@ -90,8 +91,9 @@ class Pass:
             is_retagged=path in self.pair.retagged and not self.options.has("--read-source"),
             is_racing=path in self.written and not self.has_switched,
             is_of_earlier_release=is_earlier and not self.now.to_folder and not self.options.has("--read-source"),
+            is_taken_over=is_foreign and not self.now.to_folder,
             is_in_folder=self.now.to_folder,
-            has_directory=f"{path}/" in self.now.target,
+            has_directory=f"{path}/" in self.now.target and clashes(path, self.now.source),
         )
 
     def of_kind(self, *kinds: str) -> list[Difference]:
