@@ -394,6 +394,9 @@ spec:
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
+                  unsupportedHash:
+                    type: string
+                    description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                 description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
               scan:

@@ -293,8 +293,8 @@ spec:
               deleteForeign:
                 type: boolean
                 description: |-
-                  With mode `sync` or `cutover`: remove the files that Fluvial did not write from the copy's tables and marked
-                  directories, or from anywhere in a claim.
+                  With mode `sync` or `cutover`: also remove the files that Fluvial did not write, if the source lacks them. They
+                  count against `maxDelete`. Excluded files stay.
               serverSide:
                 type: boolean
                 description: |-
@@ -342,6 +342,9 @@ spec:
               undo:
                 type: boolean
                 description: 'With mode `cutover`: read from the sources in the dataset''s spec again.'
+              abandonChanges:
+                type: boolean
+                description: 'With `undo`: go back although the old sources lack changes that were made since the cutover.'
               sourceLost:
                 type: boolean
                 description: |-
@@ -360,7 +363,8 @@ spec:
                 type: boolean
                 description: |-
                   With mode `cutover`: switch although the source has entries that the dataset cannot hold, or tables that cannot
-                  be relocated. With `sourceLost`: switch without the files that are lost in the copy.
+                  be relocated. With `sourceLost`: switch without the files that are lost in the copy. With `oldSource`: succeed
+                  although the old source has entries that were not copied and that the cutover did not allow.
               relocateTables:
                 type: boolean
                 description: 'With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.'
@@ -1070,7 +1074,7 @@ spec:
               `dryRun`, `pause`, `cancel`, `priority`, `trigger`, `maxDelete`, `follow`, `repair`, `undo`, `deadlineSeconds`,
               `allowEmpty`, `allowStale`, `keepForeign`, `deleteBefore`, `allowLeftOut`, `oldSource`, `readSource`, `sourceLost`,
               `maxReplace`, `deleteForeign`, `relocateTables`, `restoreArchived`, `storageClass`, `serverSide`, `keepOwners`,
-              `noDelete`, `bytesPerSecond`, `through`, `keepLocks`.
+              `noDelete`, `bytesPerSecond`, `through`, `keepLocks`, `abandonChanges`.
             required:
             - from
             - to
@@ -1192,6 +1196,9 @@ spec:
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
+                  unsupportedHash:
+                    type: string
+                    description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                 description: The files that the operation left out or could not copy; `fluvial op report` lists them.
                 x-kubernetes-preserve-unknown-fields: true
               scan:
@@ -1647,12 +1654,99 @@ spec:
                   removedForeign:
                     type: integer
                     format: int64
-                    description: The files inside tables and marked directories that Fluvial did not write, and that the pass removes.
+                    description: The files that Fluvial did not write, and that the pass removes.
                   stoppedTables:
                     type: integer
                     format: int64
                     description: The tables to which nothing is written, because they have a commit that Fluvial did not write.
                 description: The changes that the last pass made, or that a dry run would make.
+                x-kubernetes-preserve-unknown-fields: true
+              account:
+                type: object
+                properties:
+                  source:
+                    type: integer
+                    format: int64
+                    description: 'The entries that the source lists: the sum of `equal`, `copied`, `leftOut` and `failed`.'
+                  target:
+                    type: integer
+                    format: int64
+                    description: 'The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and `retained`.'
+                  equal:
+                    type: integer
+                    format: int64
+                    description: The entries that the target had already.
+                  copied:
+                    type: integer
+                    format: int64
+                    description: The entries that were written or renamed.
+                  leftOut:
+                    type: integer
+                    format: int64
+                    description: The entries of the source that the copy cannot hold, or that vanished or kept changing.
+                  failed:
+                    type: integer
+                    format: int64
+                    description: The entries of the source that could not be copied.
+                  removed:
+                    type: integer
+                    format: int64
+                    description: The entries that were removed from the target.
+                  excluded:
+                    type: integer
+                    format: int64
+                    description: The entries at the target that a filter excludes.
+                  foreign:
+                    type: integer
+                    format: int64
+                    description: The entries that only the target has, and that Fluvial did not write.
+                  retained:
+                    type: integer
+                    format: int64
+                    description: The entries that have left the source, and stay at the target.
+                  outdated:
+                    type: integer
+                    format: int64
+                    description: 'Of `leftOut` and `failed`: those in whose place the target has something, which may differ.'
+                  extraDirectories:
+                    type: integer
+                    format: int64
+                    description: The empty directories that only the target has.
+                  lostAttributes:
+                    type: integer
+                    format: int64
+                    description: The entries whose copies lack some of their attributes, such as tags.
+                description: The entries at both ends after the last pass, by class. `report` lists those that differ.
+                x-kubernetes-preserve-unknown-fields: true
+              sourceReport:
+                type: object
+                properties:
+                  failed:
+                    type: integer
+                    format: int64
+                    description: The number of files that could not be read or written, or are damaged.
+                  leftOut:
+                    type: integer
+                    format: int64
+                    description: The number of entries that a dataset cannot hold, or that vanished from the source.
+                  reasons:
+                    type: object
+                    additionalProperties:
+                      type: integer
+                      format: int64
+                    description: The number of rows for each reason.
+                  examples:
+                    type: array
+                    items:
+                      type: string
+                    description: The first few files that failed or, if none failed, the first few that were left out.
+                  rowsRoot:
+                    type: string
+                    description: The root hash of the blocks that hold the full report.
+                  unsupportedHash:
+                    type: string
+                    description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
+                description: 'If the last pass read a copy and has a report of its own: what the source has and that copy lacks.'
                 x-kubernetes-preserve-unknown-fields: true
               follow:
                 type: object
@@ -2100,7 +2194,7 @@ spec:
                           type: integer
                           format: int64
                         removedForeign:
-                          description: The files inside tables and marked directories that Fluvial did not write, and that the pass removes.
+                          description: The files that Fluvial did not write, and that the pass removes.
                           type: integer
                           format: int64
                         stoppedTables:
@@ -2193,6 +2287,9 @@ spec:
                             type: string
                         rowsRoot:
                           description: The root hash of the blocks that hold the full report.
+                          type: string
+                        unsupportedHash:
+                          description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                           type: string
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
@@ -2373,6 +2470,9 @@ spec:
                       rowsRoot:
                         type: string
                         description: The root hash of the blocks that hold the full report.
+                      unsupportedHash:
+                        type: string
+                        description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                     description: The files that a cutover goes back without, because no copy has them.
                     x-kubernetes-preserve-unknown-fields: true
                   privateStores:

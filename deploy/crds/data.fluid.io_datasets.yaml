@@ -659,6 +659,9 @@ spec:
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.
+                  unsupportedHash:
+                    type: string
+                    description: A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
                 description: What the last scan left out or found unreadable; `fluvial dataset report` lists it.
                 x-kubernetes-preserve-unknown-fields: true
               cutover:
@@ -782,6 +785,17 @@ spec:
                                 type: string
                           x-kubernetes-preserve-unknown-fields: true
                         description: The patterns that each source had.
+                      leftOut:
+                        type: object
+                        properties:
+                          count:
+                            type: integer
+                            format: int64
+                          hash:
+                            type: string
+                            description: A hash of the entries. It is empty if there are none, or if the agent was too old to compute it.
+                        description: The entries that the cutover was allowed to leave out. Earlier releases recorded none.
+                        x-kubernetes-preserve-unknown-fields: true
                     description: The state of the spec's sources at the time of the cutover.
                     x-kubernetes-preserve-unknown-fields: true
                 description: The mirror that is read in place of `spec.mounts`.
@@ -1190,6 +1204,80 @@ spec:
                               type: string
                               format: date-time
                           x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-preserve-unknown-fields: true
+                    account:
+                      description: How the copy differed from its source after its last pass. Absent until a pass has ended.
+                      type: object
+                      properties:
+                        counts:
+                          description: |-
+                            The entries of a source and of its copy after a pass. An entry is anything but a directory: a file, a link, a special
+                            file or a key. A directory that could not be read or made counts as one entry too.
+                          type: object
+                          properties:
+                            source:
+                              description: 'The entries that the source lists: the sum of `equal`, `copied`, `leftOut` and `failed`.'
+                              type: integer
+                              format: int64
+                            target:
+                              description: 'The entries that the target lists: the sum of `equal`, `copied`, `outdated`, `excluded`, `foreign` and `retained`.'
+                              type: integer
+                              format: int64
+                            equal:
+                              description: The entries that the target had already.
+                              type: integer
+                              format: int64
+                            copied:
+                              description: The entries that were written or renamed.
+                              type: integer
+                              format: int64
+                            leftOut:
+                              description: The entries of the source that the copy cannot hold, or that vanished or kept changing.
+                              type: integer
+                              format: int64
+                            failed:
+                              description: The entries of the source that could not be copied.
+                              type: integer
+                              format: int64
+                            removed:
+                              description: The entries that were removed from the target.
+                              type: integer
+                              format: int64
+                            excluded:
+                              description: The entries at the target that a filter excludes.
+                              type: integer
+                              format: int64
+                            foreign:
+                              description: The entries that only the target has, and that Fluvial did not write.
+                              type: integer
+                              format: int64
+                            retained:
+                              description: The entries that have left the source, and stay at the target.
+                              type: integer
+                              format: int64
+                            outdated:
+                              description: 'Of `leftOut` and `failed`: those in whose place the target has something, which may differ.'
+                              type: integer
+                              format: int64
+                            extraDirectories:
+                              description: The empty directories that only the target has.
+                              type: integer
+                              format: int64
+                            lostAttributes:
+                              description: The entries whose copies lack some of their attributes, such as tags.
+                              type: integer
+                              format: int64
+                          x-kubernetes-preserve-unknown-fields: true
+                        time:
+                          description: When the pass ended.
+                          type: string
+                          format: date-time
+                        rowsRoot:
+                          description: The root of the pass's report.
+                          type: string
+                        sourceRowsRoot:
+                          description: 'If the pass read another copy: the root of the report that names what the source has and both copies lack.'
+                          type: string
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
               untracked:
