@@ -39,7 +39,7 @@ diff <(fluvial ls ./many) <(ls many)
 says '4 equal' fluvial verify ./a s3://archive/a
 says '4 equal' fluvial verify s3://archive/a ./b
 echo extra >b/extra && mkfifo b/pipe
-says '1 only at the target' fluvial verify ./a ./b
+says '2 only at the target' fluvial verify ./a ./b
 echo eno >b/1 && touch -r a/1 b/1 && rm b/deep/2 && ln -sfn 2 b/link
 fails '1 equal, 2 different, 1 missing' fluvial verify ./a ./b
 grep 'Missing .*deep/2' said
@@ -47,7 +47,8 @@ test "$(fluvial verify ./a ./b >said 2>&1 || echo $?)" = 1
 fails '2 different' fluvial verify ./b s3://archive/a
 says '1 equal' fluvial verify ./a ./b --exclude '*' --include '*/empty'
 mkdir -p with-link with-directory/d && ln -s elsewhere with-link/d && : >with-directory/d/theirs
-fails '1 missing, 1 only at the target' fluvial verify ./with-link ./with-directory
+mkfifo with-directory/pipe
+fails '1 missing, 2 only at the target' fluvial verify ./with-link ./with-directory
 fails absent fluvial verify ./a ./absent
 printf cat >kitten
 says '1 equal' fluvial verify ./kitten s3://raw/photos/cat.jpg

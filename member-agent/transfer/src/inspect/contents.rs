@@ -15,6 +15,7 @@ use crate::records::listing::{Listed, Listing, OpenMount, Rows, raw};
 use crate::{BlockStore, TransferError, read_digest};
 
 const CONCURRENT_FILES: usize = 16;
+const ONLY_AT_TARGET: &str = "only the target has it";
 
 struct Tree<'a> {
     backend: &'a dyn Reader,
@@ -84,10 +85,16 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
             && source.reported(&row.path)?.is_none()
             && !is_unlisted(source, &row.path)?
         {
-            source.report(&ReportedFile::new(&row.path, FileReason::Foreign, "only the target has it"))?;
+            source.report(&ReportedFile::new(&row.path, FileReason::Foreign, ONLY_AT_TARGET))?;
         }
     }
-    Ok(())
+    // The target's listing leaves out special files, and the keys that are no paths unless both ends are buckets.
+    target.for_each_reported(|file| {
+        if file.reason != FileReason::Unsupported || source.reason_of(&file.path)?.is_some() {
+            return Ok(());
+        }
+        source.report(&ReportedFile::new(file.path, FileReason::Foreign, ONLY_AT_TARGET))
+    })
 }
 
 /// The entry of a listing that stands for the other tree's file or raw key at `path`. An object is a raw key only in the
