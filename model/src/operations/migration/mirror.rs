@@ -328,8 +328,8 @@ pub(super) fn ended(
             let outcome =
                 if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
             let outcome = accounts::verdict(state, outcome);
-            let emptiness =
-                if version.totals.files == 0 { "; the source has no files, or its filter selects none" } else { "" };
+            let is_empty = version.totals.files == 0 && result.account().source == 0;
+            let emptiness = if is_empty { "; the source has no files, or its filter selects none" } else { "" };
             return Ok(format!("{} {outcome}: {done}{remarks}{emptiness}", work.target.uri));
         }
         Some(version) => home_state::left_unfinished(home, version, now),

@@ -11,7 +11,8 @@ use crate::reason::Reason;
 pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<(Reason, String)> {
     let result = report.result.as_deref()?;
     let files = match &report.version {
-        Some(version) => version.totals.files,
+        // A version lacks the keys that are no files, and the entries that are left out.
+        Some(version) => version.totals.files.max(result.account().source),
         // An estimate for a few changed paths does not count the others.
         None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,
         None => result.changes.at_source(),

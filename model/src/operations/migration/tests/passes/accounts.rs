@@ -52,6 +52,19 @@ fn syncs_migrations_and_cutovers_state_their_reservations_and_keep_the_account_w
 }
 
 #[test]
+fn a_filter_that_selects_only_keys_outside_the_version_has_selected_something() {
+    let mut run = Run::new(MigrateMode::Sync);
+    run.world.dataset.spec.mounts[0].exclude = vec!["*.log".into()];
+    run.world.operation.spec.no_delete = true;
+    run.step(None);
+    let account = Some(Account { source: 2, target: 2, copied: 2, ..Account::default() });
+    let mut report = ending_with(PassResult { account, ..PassResult::default() }).unwrap();
+    report.version.as_mut().unwrap().totals.files = 0;
+    let (phase, message) = run.step(Some(report));
+    assert_eq!(phase, OperationPhase::Complete, "{message}");
+}
+
+#[test]
 fn a_follower_keeps_its_account_through_a_pass_that_fails_before_it_lists() {
     let mut run = Run::new(MigrateMode::Sync);
     run.world.operation.spec.follow = Some(Follow::default());
