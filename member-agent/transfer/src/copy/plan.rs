@@ -210,7 +210,9 @@ impl Planner<'_> {
             let is_at_source = row.is_some() || shared.listing.reason_of(&skipped.path)?.is_some();
             let is_volumes_own = job.is_volume && skipped.path == LOST_AND_FOUND;
             let is_foreign = !(is_at_source || is_volumes_own || verbatim::is_recorded(shared, &skipped.path)?);
-            if is_foreign && job.mode.is_in_place() {
+            // A check knows only the version, so it cannot tell whose a key outside of it is.
+            let is_unknown = job.mode == Mode::Check && shared.target.keeps_attributes();
+            if is_foreign && !is_unknown && job.mode.is_in_place() {
                 shared.listing.report(&ReportedFile::new(skipped.path, FileReason::Foreign, FOREIGN))?;
             }
         }
