@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from .judges import Comparison, Difference
-from .places import Entry, is_text
+from .places import Entry, fits_a_folder, is_text
 
 DIRECTORY_TYPE = "application/x-directory"
 
@@ -65,9 +65,10 @@ def limit_of(case: Case) -> str | None:
     return next((name for name, applies in LIMITS.items() if applies(case)), None)
 
 
-def survives_a_mirror(path: str, entry: Entry) -> bool:
+def survives_a_mirror(path: str, entry: Entry, now: Comparison) -> bool:
     """What `--delete-foreign` reports in place of removing it (docs/semantics/sync.md, "Removals")."""
-    return entry.kind in ("fifo", "socket") or not is_text(path)
+    is_odd_key = not now.is_between_buckets and not fits_a_folder(path.removesuffix("/"))
+    return entry.kind in ("fifo", "socket") or not is_text(path) or is_odd_key
 
 
 def is_verified(path: str, now: Comparison) -> bool:
