@@ -14,7 +14,7 @@ use super::job::{CopyContext, CopyJob, Mode};
 use super::listings::listing_file;
 use super::shared::Shared;
 use crate::records::listing::kept::Manifests;
-use crate::records::listing::{Listing, OpenMount, PAGE, raw};
+use crate::records::listing::{Listing, OpenMount, PAGE, lists_raw_keys};
 use crate::{BlockStore, TransferError};
 
 /// An additional name under which listings are kept if no file failed.
@@ -36,7 +36,7 @@ fn files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferErr
 /// The name under which listings are kept: the version, and the settings that affect the meaning of their rows.
 fn name(root: Root, sources: &[OpenMount]) -> String {
     let view = |mount: &OpenMount| (mount.backend.source_detail(), mount.backend.capabilities().has_listed_metadata);
-    let keys = if raw::are_listed(sources) { " with raw keys" } else { "" };
+    let keys = if lists_raw_keys(sources) { " with raw keys" } else { "" };
     format!("{root} {:?}{keys}", Vec::from_iter(sources.iter().map(view)))
 }
 

@@ -20,7 +20,7 @@ use super::job::Mode;
 use super::shared::{Run, Shared};
 use crate::TransferError;
 use crate::backend::objects::Objects;
-use crate::backend::objects::raw::Support;
+use crate::backend::objects::key_shapes::Support;
 use crate::backend::{Detail, Reader, raw_keys};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::MAX_CHANGES;

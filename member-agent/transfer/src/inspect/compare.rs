@@ -12,7 +12,7 @@ use super::raw_changes::RawComparison;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Tag, raw_keys};
 use crate::hashing::digest;
-use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows, raw};
+use crate::records::listing::{Listed, Listing, OpenMount, PAGE, Rows, lists_raw_keys, raw};
 use crate::{BlockStore, Journal, TransferError};
 
 const CONCURRENT_READS: usize = 16;
@@ -43,7 +43,7 @@ pub async fn compare_sources(
     if baseline.as_ref().is_some_and(|baseline| baseline.raw_keys.is_some()) {
         raw::allow(mounts.iter().map(|mount| &mount.backend));
     }
-    let has_raw_keys = raw::are_listed(mounts);
+    let has_raw_keys = lists_raw_keys(mounts);
     let listing = Listing::of_sources(&scratch.path().join("listed"), mounts).await?;
     let Some(baseline) = baseline else {
         return blocking(move || {

@@ -7,8 +7,7 @@ use fluvial_base::own_names::RAW_KEYS;
 use fluvial_base::transfer::Changes;
 
 use crate::backend::{Detail, raw_keys};
-use crate::records::listing::raw::EMPTY_SHADOWED;
-use crate::records::listing::{Listed, Listing};
+use crate::records::listing::{EMPTY_SHADOWED, Listed, Listing};
 use crate::{BlockStore, Journal, TransferError};
 
 const UNRECORDED: &str = "this agent has no record that the key was copied";

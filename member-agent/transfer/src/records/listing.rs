@@ -1,6 +1,7 @@
 //! A point-in-time listing of a dataset's sources in path order, stored in SQLite to bound memory.
 
 mod cursor;
+mod encoding;
 mod hash_index;
 pub(crate) mod kept;
 pub(crate) mod partial;
@@ -15,22 +16,22 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{
-    BuildError, Built, DIRECTORY_MODE, Digest, Entry, File, RelativePath, Totals, TreeBuilder,
-};
+use fluvial_base::manifest::{BuildError, Built, DIRECTORY_MODE, Digest, Entry, RelativePath, Totals, TreeBuilder};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
 pub(crate) use self::cursor::{Cursor, HasPath, PAGE};
+pub(crate) use self::encoding::{DIRECTORY, FILE, columns, entry_at, path_at};
 use self::hash_index::HashIndex;
-use self::raw::record_shadowed;
 use crate::backend::local::blocking;
 use crate::backend::objects::Objects;
 use crate::backend::{Detail, Found, LISTING_QUEUE, Reader, Tag, raw_keys};
 use crate::{BlockStore, Location, TransferError};
 
+const SHADOWED: &str = "a directory has the same name";
+pub(crate) const EMPTY_SHADOWED: &str = "a directory has the same name as this empty object";
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
                     COALESCE(SUM(size), 0) AS bytes FROM entries";
 
@@ -75,6 +76,11 @@ impl std::fmt::Debug for OpenMount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("OpenMount").field("path", &self.path).field("place", &self.backend.name()).finish()
     }
+}
+
+/// Whether the listings of these mounts include raw keys.
+pub(crate) fn lists_raw_keys(mounts: &[OpenMount]) -> bool {
+    mounts.iter().any(|mount| Objects::behind(&*mount.backend).is_some_and(Objects::has_raw_keys))
 }
 
 /// The mode of the dataset's top directory, which no manifest describes, if a source is mounted there and records one.
@@ -266,8 +272,7 @@ impl Listing {
     ) -> BoxFuture<'a, Result<Self, TransferError>> {
         async move {
             let path = file.to_owned();
-            let listing =
-                Self { has_raw_keys: raw::are_listed(mounts), ..blocking(move || Self::create(&path)).await? };
+            let listing = Self { has_raw_keys: lists_raw_keys(mounts), ..blocking(move || Self::create(&path)).await? };
             listing.receive_all(mounts, detail).await?;
             blocking(move || listing.make_tree().map(|()| listing)).await
         }
@@ -290,7 +295,7 @@ impl Listing {
             let known = self.clone();
             let read = move || known.with("read listing", |connection| HashIndex::read(connection, count as usize));
             let hash_index = Arc::new(blocking(read).await?);
-            self.has_raw_keys = raw::are_listed(mounts);
+            self.has_raw_keys = lists_raw_keys(mounts);
             let fresh = Self {
                 hash_index: Some(hash_index.clone()),
                 has_raw_keys: self.has_raw_keys,
@@ -635,6 +640,19 @@ fn put_row(connection: &Connection, Listed { path, entry, tag, mount }: &Listed)
     Ok(())
 }
 
+/// Takes an object out of the tree, because a directory has the same name. It becomes a raw key if the listing has
+/// those, and is reported otherwise.
+fn record_shadowed(connection: &Connection, file: &Listed, has_raw_keys: bool) -> rusqlite::Result<()> {
+    let Some(path) = raw_keys::path_of(file.path.as_str()).filter(|_| has_raw_keys) else {
+        let why = if file.size() == 0 { EMPTY_SHADOWED } else { SHADOWED };
+        return put_reported(connection, &ReportedFile::new(&file.path, FileReason::Unsupported, why));
+    };
+    // What was reported about the object does not concern the directory.
+    let sql = "UPDATE OR REPLACE reported SET path = ?2 WHERE path = ?1";
+    connection.prepare_cached(sql)?.execute([file.path.as_str(), path.as_str()])?;
+    put_row(connection, &Listed { path, ..file.clone() })
+}
+
 /// Replaces the row of a path. A file may lose several attributes, so such a row is added to the earlier one instead. It
 /// never hides that the file has failed or is left out.
 fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Result<()> {
@@ -646,39 +664,6 @@ fn put_reported(connection: &Connection, file: &ReportedFile) -> rusqlite::Resul
     let sql = if is_loss { ADD_LOSS } else { "REPLACE INTO reported VALUES (?1, ?2, ?3)" };
     let values = [&file.path, &format!("{:?}", file.reason), &file.message];
     connection.prepare_cached(sql)?.execute(values).map(drop)
-}
-
-pub(crate) const FILE: i64 = 0;
-pub(crate) const DIRECTORY: i64 = 1;
-pub(crate) const SYMLINK: i64 = 2;
-
-/// An entry as columns: kind, size, mtime, mode, target. SQLite's integers are signed: a size keeps its bits.
-pub(crate) fn columns(entry: &Entry) -> (i64, i64, i64, u32, &str) {
-    match entry {
-        Entry::File(file) => (FILE, file.size.cast_signed(), file.mtime_ns, file.mode, ""),
-        Entry::Directory { mode } => (DIRECTORY, 0, 0, *mode, ""),
-        Entry::Symlink { target } => (SYMLINK, 0, 0, 0, target),
-    }
-}
-
-/// Decodes an entry from the five columns starting at `at`.
-pub(crate) fn entry_at(row: &Row<'_>, at: usize, digest: Option<Digest>) -> rusqlite::Result<Entry> {
-    Ok(match row.get::<_, i64>(at)? {
-        FILE => Entry::File(File {
-            size: row.get::<_, i64>(at + 1)?.cast_unsigned(),
-            mtime_ns: row.get(at + 2)?,
-            mode: row.get(at + 3)?,
-            digest,
-        }),
-        SYMLINK => Entry::Symlink { target: row.get(at + 4)? },
-        _ => Entry::Directory { mode: row.get(at + 3)? },
-    })
-}
-
-/// Decodes a path column, which was valid when written.
-pub(crate) fn path_at(row: &Row<'_>, at: usize) -> rusqlite::Result<RelativePath> {
-    RelativePath::try_from(row.get::<_, String>(at)?)
-        .map_err(|error| rusqlite::Error::FromSqlConversionFailure(at, rusqlite::types::Type::Text, Box::new(error)))
 }
 
 fn listed(row: &Row<'_>) -> rusqlite::Result<Listed> {

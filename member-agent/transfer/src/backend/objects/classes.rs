@@ -1,9 +1,7 @@
-//! The storage classes of a source's objects, and whether a target has them.
+//! Counts the storage classes of a source's objects.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-
-use super::Objects;
 
 /// The most classes that are counted. No store has as many.
 const MAX_CLASSES: usize = 64;
@@ -13,7 +11,7 @@ const MAX_CLASSES: usize = 64;
 pub(super) struct ListedClasses(Mutex<BTreeMap<String, u64>>);
 
 impl ListedClasses {
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+    pub(super) fn counts(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -24,21 +22,5 @@ impl ListedClasses {
         } else if counts.len() < MAX_CLASSES {
             counts.insert(class.to_owned(), 1);
         }
-    }
-}
-
-impl Objects {
-    /// Whether a listed object had another storage class than the standard one.
-    pub(crate) fn has_listed_classes(&self) -> bool {
-        !self.listed_classes.counts().is_empty()
-    }
-
-    /// Those other classes, each with its number of objects.
-    pub(crate) fn listed_classes(&self) -> BTreeMap<String, u64> {
-        self.listed_classes.counts().clone()
-    }
-
-    pub(crate) fn keeps_classes(&self) -> bool {
-        self.client.options.keeps_classes
     }
 }

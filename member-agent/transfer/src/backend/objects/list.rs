@@ -3,6 +3,7 @@
 //! Keys may come in any order. A bucket is shared with other writers: a key that is not a valid path is reported or
 //! listed as a [raw key](super::raw), an object that vanishes is left out, and one that is replaced is listed as it is now.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File, RelativePath};
@@ -26,6 +27,20 @@ const SHORT_PAGE: usize = 16;
 const CONCURRENT_PREFIXES: usize = 16;
 
 impl Objects {
+    /// Whether a listed object had another storage class than the standard one.
+    pub(crate) fn has_listed_classes(&self) -> bool {
+        !self.listed_classes.counts().is_empty()
+    }
+
+    /// Those other classes, each with its number of objects.
+    pub(crate) fn listed_classes(&self) -> BTreeMap<String, u64> {
+        self.listed_classes.counts().clone()
+    }
+
+    pub(crate) fn keeps_classes(&self) -> bool {
+        self.client.options.keeps_classes
+    }
+
     /// Lists with [`Detail::Tags`]. If the store also lists a file's metadata, the file gets its full entry, and its
     /// revision as its tag.
     pub(crate) async fn list_described(&self, found: mpsc::Sender<Found>) -> Result<(), TransferError> {

@@ -4,9 +4,8 @@
 //! `b/../a` as `a`, or stop listing `a/b` once `a` exists. Writing such a key would destroy another object, so each
 //! [`Shape`] of key is first tried with a probe.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,11 +13,11 @@ use fluvial_base::manifest::RelativePath;
 
 use super::Objects;
 use super::checksum::Payload;
+use super::key_shapes::{Shape, Support};
 use super::names::padded;
 use super::s3::listing::shows_restores;
 use super::types::{Object, Wanted};
 use crate::TransferError;
-use crate::access::context::TransferContext;
 use crate::backend::attributes::Attributes;
 use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::KeyRange;
@@ -27,81 +26,6 @@ use crate::backend::types::{Found, PROBE, is_hidden};
 
 /// How long the result of a probe is trusted. It expires because the server behind an address may be replaced.
 const VALIDITY: Duration = Duration::from_hours(1);
-
-/// A property of keys that not every store allows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Shape {
-    Marker,
-    MarkerWithData,
-    DoubleSlash,
-    LeadingSlash,
-    Dots,
-    BesideDirectory,
-}
-
-impl Shape {
-    /// The shapes of a whole key, which includes the prefix.
-    fn of(key: &str, size: u64, is_shadowed: bool) -> impl Iterator<Item = Self> + use<> {
-        let shapes = [
-            (Self::LeadingSlash, key.starts_with('/')),
-            (Self::DoubleSlash, key.contains("//")),
-            (Self::Dots, has_dot_segment(key)),
-            (Self::MarkerWithData, key.ends_with('/') && size > 0),
-            (Self::Marker, key.ends_with('/')),
-            (Self::BesideDirectory, is_shadowed),
-        ];
-        shapes.into_iter().filter_map(|(shape, applies)| applies.then_some(shape))
-    }
-
-    /// The keys of the probe, with `@` for its name. Whatever a store makes of them stays below the prefix.
-    const fn probes(self) -> &'static [&'static str] {
-        match self {
-            Self::Marker => &["@/", "@/@"],
-            Self::MarkerWithData => &["@/"],
-            Self::DoubleSlash => &["@//@"],
-            Self::LeadingSlash => &["/@"],
-            Self::Dots => &["@/./@", "@/../@"],
-            Self::BesideDirectory => &["@/@", "@"],
-        }
-    }
-
-    const fn description(self) -> &'static str {
-        match self {
-            Self::Marker => "directory markers",
-            Self::MarkerWithData => "data under a key that ends with `/`",
-            Self::DoubleSlash => "keys with `//`",
-            Self::LeadingSlash => "keys that begin with `/`",
-            Self::Dots => "keys with `.` or `..` between slashes",
-            Self::BesideDirectory => "an object beside a directory of the same name",
-        }
-    }
-}
-
-/// What a store does with a raw key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Support {
-    Kept,
-    /// The store has real directories, which take the place of markers.
-    AsDirectory,
-    /// The key must not be written, for this reason.
-    Refused(String),
-}
-
-/// The recent results of probes, by the URL of the prefix.
-#[derive(Default)]
-struct Probed(Mutex<HashMap<(String, Shape), (Instant, Support)>>);
-
-/// A backend's state for raw keys.
-pub(super) struct RawKeys {
-    are_allowed: AtomicBool,
-    probed: Arc<Probed>,
-}
-
-impl RawKeys {
-    pub(super) fn new(context: &TransferContext) -> Self {
-        Self { are_allowed: AtomicBool::new(false), probed: context.state() }
-    }
-}
 
 impl Objects {
     /// From now on, listings include the raw keys, and their paths name them. No other backend turns a path into

@@ -7,7 +7,7 @@ use fluvial_base::own_names::RAW_KEYS;
 use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
-use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, put_directory, raw};
+use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, lists_raw_keys, put_directory};
 use crate::TransferError;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{LISTING_QUEUE, raw_keys};
@@ -86,7 +86,7 @@ impl Listing {
         if requests > FEW_PREFIXES && !self.has_more_than((requests * PAGE) as u64)? {
             return Ok(None);
         }
-        let listing = Self { has_raw_keys: raw::are_listed(mounts), ..Self::create(file)? };
+        let listing = Self { has_raw_keys: lists_raw_keys(mounts), ..Self::create(file)? };
         for (number, mount) in mounts.iter().enumerate() {
             let top = if mount.path.is_root() { String::new() } else { format!("{}/", mount.path) };
             if prefixes.iter().any(|prefix| top.starts_with(start_of(prefix))) {
@@ -113,7 +113,7 @@ impl Listing {
     ) -> Result<bool, TransferError> {
         let is_folder = |row: &Listed| mounts.get(row.mount).is_some_and(|mount| mount.backend.capabilities().is_local);
         let mut raw_prefixes = Vec::new();
-        if raw::are_listed(mounts) {
+        if lists_raw_keys(mounts) {
             for prefix in prefixes {
                 // Such a prefix would also cover the rows of raw keys that were not listed.
                 let covers_raw = RAW_KEYS.starts_with(prefix) || prefix.starts_with(RAW_KEYS);

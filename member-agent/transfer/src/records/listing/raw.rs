@@ -6,15 +6,13 @@ use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::own_names::RAW_KEYS;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use rusqlite::{Connection, params};
+use rusqlite::params;
 
-use super::{Listed, Listing, OpenMount, PAGE, put_reported, put_row};
+use super::{EMPTY_SHADOWED, Listed, Listing, OpenMount, PAGE};
 use crate::TransferError;
 use crate::backend::objects::Objects;
 use crate::backend::{Found, Reader, Tag, raw_keys};
 
-const SHADOWED: &str = "a directory has the same name";
-pub(crate) const EMPTY_SHADOWED: &str = "a directory has the same name as this empty object";
 /// The content types with which other tools mark an empty object without a final slash as a directory.
 const DIRECTORY_TYPES: [&str; 2] = ["application/x-directory", "httpd/unix-directory"];
 const CONCURRENT_LOOKUPS: usize = 32;
@@ -24,11 +22,6 @@ pub(crate) const WITHIN: &str = "key > ?1 AND key < ?2";
 
 pub(crate) fn bounds() -> [Vec<u8>; 2] {
     [0, 1].map(|byte| [RAW_KEYS.as_bytes(), &[byte]].concat())
-}
-
-/// Whether the listings of these mounts include raw keys.
-pub(crate) fn are_listed(mounts: &[OpenMount]) -> bool {
-    mounts.iter().any(|mount| Objects::behind(&*mount.backend).is_some_and(Objects::has_raw_keys))
 }
 
 /// Makes all the backends list their raw keys, unless one of them is no bucket that this machine reaches directly.
@@ -41,19 +34,6 @@ pub(crate) fn allow<'a>(backends: impl IntoIterator<Item = &'a Arc<dyn Reader>>)
 /// looks like an escaped path stays escaped, because a stored report decodes those.
 fn name_in_report(path: &RelativePath) -> String {
     raw_keys::key_of(path).filter(|key| !raw_keys::is_raw(key)).unwrap_or_else(|| path.to_string())
-}
-
-/// Takes an object out of the tree, because a directory has the same name. It becomes a raw key if the listing has
-/// those, and is reported otherwise.
-pub(super) fn record_shadowed(connection: &Connection, file: &Listed, has_raw_keys: bool) -> rusqlite::Result<()> {
-    let Some(path) = raw_keys::path_of(file.path.as_str()).filter(|_| has_raw_keys) else {
-        let why = if file.size() == 0 { EMPTY_SHADOWED } else { SHADOWED };
-        return put_reported(connection, &ReportedFile::new(&file.path, FileReason::Unsupported, why));
-    };
-    // What was reported about the object does not concern the directory.
-    let sql = "UPDATE OR REPLACE reported SET path = ?2 WHERE path = ?1";
-    connection.prepare_cached(sql)?.execute([file.path.as_str(), path.as_str()])?;
-    put_row(connection, &Listed { path, ..file.clone() })
 }
 
 impl Listing {
