@@ -217,3 +217,28 @@ async fn reading_the_source_finds_that_an_object_has_lost_its_only_tag() {
     assert_eq!(copy(job, bench.context()).await.unwrap().changes.changed, 1);
     assert_eq!(target.open().unwrap().attributes(&path("record")).await.unwrap(), Attributes::default());
 }
+
+// Promise: accounts/lost-attributes
+#[tokio::test(flavor = "multi_thread")]
+async fn modes_that_a_copy_lacks_count_as_lost() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    for (name, mode) in [("ordinary", 0o644), ("private", 0o600), ("setuid", 0o4755)] {
+        write(&bench.path("source"), name, b"1", mode, 1);
+    }
+    let source = local(&bench.path("source"));
+    let in_folder = copy(mirror(&source, &local(&bench.path("copy")), None), bench.context()).await.unwrap();
+    assert_eq!(rows(&bench, &in_folder), ["MetadataDropped setuid"]);
+
+    for key in ["copy/ordinary", "copy/private"] {
+        minio.put(key, b"1").await;
+    }
+    let bucket = minio.location("copy");
+    let taken_over = copy(mirror(&source, &bucket, None), bench.context()).await.unwrap();
+    let idle = copy(mirror(&source, &bucket, Some(&taken_over)), bench.context()).await.unwrap();
+    assert_eq!(rows(&bench, &idle), ["MetadataDropped private"]);
+    let reread = CopyJob { verify: Verify::ReadBack, ..mirror(&source, &bucket, Some(&idle)) };
+    assert_eq!(account(&copy(reread, bench.context()).await.unwrap()).lost_attributes, 0);
+    let stored = bucket.open().unwrap().written_as(&path("private")).await.unwrap();
+    assert_eq!(stored.map(|file| file.mode), Some(0o600));
+}

@@ -30,6 +30,7 @@ use std::sync::atomic::Ordering;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::modes::FILE_MODE;
 use fluvial_base::transfer::Changes;
 use tokio::sync::OnceCell;
 
@@ -368,17 +369,25 @@ impl Shared {
         if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
+        let is_object = self.job.mode != Mode::Check
+            && self.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
         // A killed pass may have written the same contents with another mode or time, which the journal does not know.
         if self.job.mode != Mode::Check {
             let written = if_present(self.target.written_as(&row.path).await)?.flatten();
             if written.is_some_and(|written| written != File { digest: None, ..*file }) {
                 return Ok(true);
             }
+            // Another tool's object states no mode, so a private file or a program would come back as an ordinary file.
+            if written.is_none() && !is_object && file.mode != FILE_MODE {
+                if candidates.intact().is_some() {
+                    return Ok(true);
+                }
+                let why = format!("an equal object was taken over, and lacks the mode {:o}", file.mode);
+                return self.report(&row.path, FileReason::MetadataDropped, &why).map(|()| false);
+            }
         }
         // An object may have lost its last tag, so having no attributes is compared too. A file in a folder never has any,
         // and its copy may have a type that was guessed from its name.
-        let is_object = self.job.mode != Mode::Check
-            && self.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
         if *attributes == Attributes::default() && !is_object {
             return Ok(false);
         }

@@ -6,13 +6,13 @@ use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_base::transfer::Changes;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
-use super::job::{CopyContext, CopyJob, Verify};
+use super::job::{CopyContext, CopyJob, Mode, Verify};
 use super::listings::listing_file;
 use super::nodes::{Cluster, Pool};
 use super::progress::Meter;
@@ -24,7 +24,7 @@ use super::tables::Tables;
 use super::top_modes::TopModes;
 use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::{LocalBackend, blocking};
-use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
+use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys, written_mode};
 use crate::flow::{End, Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::{Keeper, KeptVersion, Method};
@@ -339,6 +339,15 @@ impl Shared {
 
     /// The record of a file, with the loss that the report has for it.
     pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
+        let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
+        let drops_them = self.target.capabilities().has_directories() && !self.job.keeps_owners;
+        if has_special_bits && drops_them && self.job.mode != Mode::Check {
+            self.report(
+                &file.path,
+                FileReason::MetadataDropped,
+                "its setuid or setgid bit is kept only with --keep-owners",
+            )?;
+        }
         let reported = self.listing.row_of(file.path.as_str())?;
         let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
         // What a folder's file loses is reported by every listing. What an object loses shows only when it is written.
