@@ -38,6 +38,8 @@ diff <(fluvial ls ./many) <(ls many)
 # Only the contents count, and they are read now.
 says '4 equal' fluvial verify ./a s3://archive/a
 says '4 equal' fluvial verify s3://archive/a ./b
+mkdir no-link && printf 1 >no-link/link
+fails '1 different' fluvial verify ./no-link s3://archive/a
 echo extra >b/extra && mkfifo b/pipe
 says '2 only at the target' fluvial verify ./a ./b
 echo eno >b/1 && touch -r a/1 b/1 && rm b/deep/2 && ln -sfn 2 b/link

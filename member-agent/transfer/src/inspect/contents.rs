@@ -5,12 +5,13 @@
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
+use fluvial_base::manifest::block::MAX_TARGET_BYTES;
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use futures::{StreamExt as _, stream};
 
 use super::compare::is_unlisted;
 use crate::backend::local::blocking;
-use crate::backend::{Reader, raw_keys};
+use crate::backend::{Detail, Reader, raw_keys};
 use crate::records::listing::{Listed, Listing, OpenMount, Rows, raw};
 use crate::{BlockStore, TransferError, read_digest};
 
@@ -134,8 +135,7 @@ async fn difference(
         let sizes = format!("it has {} bytes at the source, and {} at the target", row.size(), other.size());
         return reported(FileReason::Different, &sizes);
     }
-    let has_link = [row, &other].iter().any(|it| matches!(it.entry, Entry::Symlink { .. }));
-    match tokio::try_join!(source.contents(row, has_link), target.contents(&other, has_link)) {
+    match tokio::try_join!(source.contents(row), target.contents(&other)) {
         Ok((one, other)) if one == other => Ok(None),
         Ok(_) => reported(FileReason::Different, "the contents differ"),
         Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {
@@ -155,10 +155,16 @@ enum Contents {
 }
 
 impl Tree<'_> {
-    /// A store lists a link as a file, so it is asked for the type where a link is expected.
-    async fn contents(&self, row: &Listed, expects_link: bool) -> Result<Contents, TransferError> {
-        if expects_link && let Entry::Symlink { target } = self.backend.describe(&row.path).await?.entry {
-            return Ok(Contents::Link(target));
+    async fn contents(&self, row: &Listed) -> Result<Contents, TransferError> {
+        if let Entry::Symlink { target } = &row.entry {
+            return Ok(Contents::Link(target.clone()));
+        }
+        // A store lists a link as a file, so an object that is small enough to be one is read together with its type.
+        if self.backend.source_detail() == Detail::Tags && (1..=MAX_TARGET_BYTES as u64).contains(&row.size()) {
+            return Ok(match self.backend.read_listed(&row.path, &row.tag, row.size()).await? {
+                (Entry::Symlink { target }, ..) => Contents::Link(target),
+                (_, _, data) => Contents::File(Digest::of(&data)),
+            });
         }
         read_digest(self.backend, &row.path, &row.tag, row.size()).await.map(Contents::File)
     }
