@@ -51,6 +51,8 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
     run(api, &comparison, 1, "1 of the source's entries could not be compared");
     run(api, &format!("{comparison} --allow-left-out"), 0, "1 left out");
 
+    let plan = api.fluvial(&["cutover", "odd", "--to", "one", "--dry-run"]).unwrap_or_else(|said| said);
+    assert!(plan.contains("the real run would stop: the source has entries that are not copied"), "{plan}");
     run(api, "cutover odd --to one", 1, "--allow-left-out");
     run(api, "cutover odd --to one --allow-left-out", 0, "source and copy are equal, except for 1 left out");
     run(api, "verify odd --old-source", 0, "except for 1 left out");

@@ -6,6 +6,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use super::context::State;
+use crate::kinds::MigrateAction;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
 use crate::reason::Reason;
@@ -209,4 +210,12 @@ pub(super) fn table_refusal(state: &State<'_>) -> Option<(Reason, String)> {
     let problems = table_problems(state)?;
     let advice = "mend them at the source, or relocate only the others with --allow-left-out";
     Some((Reason::NotRelocated, format!("these tables cannot be relocated: {problems}; {advice}")))
+}
+
+/// Why the cutover that a dry run has planned would stop, if the plan leaves entries out.
+pub(super) fn left_out_refusal(state: &State<'_>) -> Option<(Reason, String)> {
+    let MigrateAction::Cutover(options) = state.action else { return None };
+    let left_out = state.status.operation.report.as_ref()?.unsupported().filter(|_| !options.allow_left_out)?;
+    let advice = "rename or move them at the source, or cut over without them with --allow-left-out";
+    Some((Reason::LeftOut, format!("the source has entries that are not copied ({}); {advice}", left_out.line())))
 }

@@ -234,7 +234,8 @@ fn finish_dry_run(
 ) -> Next {
     let refusal = refusal
         .or_else(|| estimate.and_then(|changes| readers::refusal(state, &changes, &[])))
-        .or_else(|| rules::table_refusal(state));
+        .or_else(|| rules::table_refusal(state))
+        .or_else(|| rules::left_out_refusal(state));
     let mut message = "planned only: nothing was copied".to_owned();
     if let Some(why) = &state.status.passes.source_problem {
         message += &format!("; the files could not be listed: {why}");
