@@ -29,7 +29,7 @@ same project downloaded
 
 # A rule and a backup keep them too, and a rule names what it leaves out.
 mkfifo project/pipe
-fluvial protect ./project --to ./disk/project | grep 'matches its source, except for 1 left out.*1 left out: "pipe"'
+fluvial protect ./project --to ./disk/project | grep 'matched its source, except for 1 left out.*1 left out: "pipe"'
 rm project/pipe
 same project disk/project
 fluvial delete copyrule project

@@ -398,7 +398,9 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
 /// A clause on how a copy differs from its source, if it does.
 fn reservation(home: &Home) -> Option<String> {
     let account = home.account.as_ref().filter(|account| !account.counts.reservations().is_empty())?;
-    let verdict = account.counts.qualify(&format!("the copy in {} matches its source", home.storage));
+    // A rule makes no pass while its copy has the version, so the account may be old.
+    let matched = format!("at {:.0}, the copy in {} matched its source", account.time, home.storage);
+    let verdict = account.counts.qualify(&matched);
     Some(format!("; {} (see the table copy_entries)", output::plain(&verdict)))
 }
 
