@@ -157,8 +157,9 @@ fn route(plan: &MigratePlan, changes: Option<Changes>) -> String {
     text += &line("To", &format!("{} ({to})", plan.to_uri));
     text += &line("Bytes", &format!("{} ({})", plan.bytes, output::bytes(plan.bytes)));
     text += &line("Files", &plan.files.to_string());
-    if let Some(Changes { added, changed, renamed, removed, compared, unchanged, .. }) = changes {
+    if let Some(Changes { added, changed, renamed, removed, removed_foreign, compared, unchanged, .. }) = changes {
         let rest = if compared > 0 { format!(", {compared} to compare") } else { String::new() };
+        let removed = removed + removed_foreign;
         let counts = format!("{added} added, {changed} changed, {renamed} renamed, {removed} removed");
         text += &line("Changes", &format!("{counts}, {unchanged} unchanged{rest}"));
     }
