@@ -13,6 +13,7 @@ use std::sync::Arc;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::own_names::RAW_KEYS;
 use fluvial_base::transfer::{Changes, MirrorRules};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -24,7 +25,7 @@ use crate::backend::objects::key_shapes::Support;
 use crate::backend::{Detail, Reader, raw_keys};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::MAX_CHANGES;
-use crate::records::listing::{Listed, raw};
+use crate::records::listing::{Listed, PAGE, raw};
 
 const CONCURRENT_LOOKUPS: usize = 32;
 const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
@@ -60,10 +61,13 @@ pub(super) async fn prepare(shared: &Arc<Shared>) -> Result<(), TransferError> {
     // A kept listing was checked before, except where it has changed.
     if let Some(mut changed) = shared.listing.changed(MAX_CHANGES)? {
         changed.retain(|path| raw_keys::is_raw(path));
+        let paths = changed.clone();
+        shared.blocking(move |shared| forget_if_gone(shared, paths)).await?;
         let rows =
             move |shared: &Shared| changed.iter().filter_map(|path| shared.listing.get(path).transpose()).collect();
         admit(shared, target, shared.blocking(rows).await?).await?;
     } else {
+        shared.blocking(forget_all_gone).await?;
         let mut page = shared.listing.raw_page(None)?;
         while let Some(last) = page.last().map(|row| row.path.clone()) {
             admit(shared, target, page).await?;
@@ -71,6 +75,30 @@ pub(super) async fn prepare(shared: &Arc<Shared>) -> Result<(), TransferError> {
         }
     }
     recognize_own(shared).await
+}
+
+/// Forgets the copied keys among `paths` that neither end has any more. No step would, and a later check of the old source
+/// would report them as removed since the cutover.
+fn forget_if_gone(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+    let mut gone = Vec::new();
+    for path in paths {
+        if shared.listing.get(&path)?.is_none() && shared.at_target.get(&path)?.is_none() {
+            gone.push(path);
+        }
+    }
+    if gone.is_empty() || shared.job.dry_run { Ok(()) } else { shared.journal.forget_files(&shared.job.id, &gone) }
+}
+
+fn forget_all_gone(shared: &Shared) -> Result<(), TransferError> {
+    let mut recorded = shared.journal.done_files_after(&shared.job.id, RelativePath::parse(RAW_KEYS).ok());
+    let mut page = Vec::new();
+    while let Some(done) = recorded.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
+        page.push(done.path);
+        if page.len() == PAGE {
+            forget_if_gone(shared, std::mem::take(&mut page))?;
+        }
+    }
+    forget_if_gone(shared, page)
 }
 
 /// Leaves out the keys among `rows` that the target lacks and cannot have.
