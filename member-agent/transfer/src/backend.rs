@@ -1,5 +1,5 @@
-//! The backend traits: [`Reader`] lists and reads a tree, and [`StorageBackend`] also writes it. No method has a default,
-//! so a wrapper that leaves one out does not compile.
+//! The backend traits: [`Reader`] lists and reads a tree, and [`StorageBackend`] also writes it. Only two special
+//! cases of removal have defaults, so a wrapper that leaves out another method does not compile.
 //!
 //! One contract suite (`tests/contract.rs`) covers every implementation. Paths are relative to the backend's root;
 //! entries never carry digests; a [`Tag`] identifies one version of a file, so versions are never mixed.
@@ -252,6 +252,18 @@ pub trait StorageBackend: Reader {
     /// marker, which would leave a needless delete marker in a versioned bucket.
     async fn remove_file(&self, path: &RelativePath) -> Result<(), TransferError> {
         self.remove(path).await
+    }
+
+    /// Removes a file or key that a listing has left out and reported as `entry`. Succeeds if it does not exist.
+    async fn remove_unlisted(&self, entry: &ReportedFile) -> Result<(), TransferError> {
+        match RelativePath::parse(&entry.path) {
+            Ok(path) if skipped::is_special_file(entry) => self.remove_file(&path).await,
+            _ => Err(TransferError::BadEntry {
+                backend: self.name().to_owned(),
+                name: entry.path.escape_debug().to_string(),
+                why: entry.message.clone(),
+            }),
+        }
     }
 
     /// Removes the temporary files of killed runs that [`Reader::list`] came across on this instance.

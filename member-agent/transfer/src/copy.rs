@@ -57,6 +57,7 @@ pub(crate) mod tables;
 mod times;
 mod top_modes;
 mod traffic;
+mod unlisted;
 mod vacuum;
 mod verbatim;
 mod verify;

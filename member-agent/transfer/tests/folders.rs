@@ -1,6 +1,8 @@
 //! Folders as rsync copies them: links wherever they point, modes that no source states, and exact mirrors.
 
+use std::ffi::OsStr;
 use std::fs::{self, Permissions};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 use std::sync::Arc;
@@ -233,6 +235,55 @@ async fn an_exact_mirror_loses_what_the_source_lacks_within_the_limit() {
         let expected = ".fluvial-versions .fluvial-versions/claim _catalog _catalog/d logs logs/b.log stays was-directory \
                         was-file was-file/new";
         assert_eq!(names(&bench.path("back")), expected, "{target:?}");
+    }
+}
+
+// Promise: sync/delete-foreign
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exact_mirror_loses_special_files_and_names_that_are_not_utf8() {
+    // With many files, the last pass starts from the listings of the one before.
+    for others in [0, 1100] {
+        let bench = Bench::new();
+        let root = bench.path("source");
+        let copy = bench.path("copy");
+        let mut source = local(&root);
+        source.selection.filter.exclude.push("*.log".to_owned());
+        source.options.insert("skip_unsupported".into(), "true".into());
+        write(&root, "was-pipe/file", b"1", 0o644, 1);
+        write(&root, "was-directory", b"1", 0o644, 1);
+        (0..others).for_each(|number| write(&root, &format!("many/{number}"), b"", 0o644, 1));
+        let in_copy = |name: &[u8]| copy.join(OsStr::from_bytes(name));
+        for directory in [&b"old"[..], b"was-directory", b"unknown\xff"] {
+            fs::create_dir_all(in_copy(directory)).unwrap();
+        }
+        let pipes = ["both", "old/pipe", "was-pipe", "was-directory/pipe"].map(|name| copy.join(name));
+        for pipe in pipes.iter().chain([&root.join("both")]) {
+            nix::unistd::mkfifo(pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        }
+        for name in [&b"caf\xe9 'a'"[..], b"old/caf\xe9", b"caf\xe9.log", b"unknown\xff/file"] {
+            fs::write(in_copy(name), "theirs").unwrap();
+        }
+        let pass = |limit| exact(&source, &local(&copy), Some(limit));
+
+        let plan = run(&bench, CopyJob { dry_run: true, ..pass(5) }).await;
+        let stopped = run(&bench, pass(4)).await;
+        assert_eq!((plan.changes.removed_foreign, stopped.stopped_by), (5, Some(Limit::Deletions)));
+        assert!(pipes.iter().all(|pipe| pipe.exists()));
+        let done = run(&bench, pass(5)).await;
+        let Mode::Mirror { rules, .. } = pass(0).mode else { unreachable!() };
+        let idle = run(&bench, CopyJob { mode: Mode::Mirror { previous: Some(done.root), rules }, ..pass(0) }).await;
+
+        for (report, removed) in [(done, 5), (idle, 0)] {
+            let account = report.account.unwrap();
+            assert!(report.is_complete() && account.adds_up(), "{account:?} {:?}", rows(&bench, &report));
+            assert_eq!((account.removed, account.foreign, account.left_out), (removed, 2, 1));
+        }
+        let mut left: Vec<_> = fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        left.retain(|name| name != "many");
+        left.sort();
+        let expected = [&b"both"[..], b"caf\xe9.log", b"unknown\xff", b"was-directory", b"was-pipe"];
+        assert_eq!(left, expected.map(OsStr::from_bytes));
+        assert!(copy.join("was-pipe/file").is_file() && copy.join("was-directory").is_file());
     }
 }
 

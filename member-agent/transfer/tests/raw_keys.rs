@@ -148,6 +148,45 @@ async fn an_exact_mirror_loses_foreign_keys_of_every_kind() {
     buckets.assert_equal();
 }
 
+// Promise: sync/delete-foreign
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exact_mirror_of_a_folder_loses_the_keys_that_no_folder_has() {
+    let buckets = Buckets::new();
+    let root = buckets.bench.path("source");
+    write(&root, "a/b", b"ours", 0o644, 1);
+    let mut source = local(&root);
+    source.selection.filter.exclude.push("*.log".to_owned());
+    let long = "n".repeat(300);
+    for key in ["a", "a/b", "a//b", "/lead", "x/../a/b", "data/", &long, "kept//a.log"] {
+        buckets.put(&format!("new/{key}"), b"theirs");
+    }
+    let rules = MirrorRules { delete_foreign: true, is_exact: true, ..MirrorRules::unlimited() };
+
+    let report = buckets.run(with_rules(mirror(&source, &buckets.new, None), rules)).await;
+
+    assert_eq!(buckets.keys("new/"), ["a/b", "kept//a.log"]);
+    let account = report.account.unwrap();
+    assert!(account.adds_up() && (account.removed, account.foreign) == (6, 1), "{account:?}");
+}
+
+// Promise: sync/keys-compared
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_has_left_both_buckets_is_not_missed_in_the_old_one() {
+    let buckets = Buckets::sample();
+    let first = buckets.run(buckets.pass(None)).await;
+    for key in ["old/home/ann/", "new/home/ann/", "old/img//a.png", "new/img//a.png"] {
+        buckets.remove(key);
+    }
+    let last = buckets.run(buckets.pass(Some(&first))).await;
+
+    let job = Some((buckets.bench.journal(), buckets.pass(None).id));
+    let baseline = Baseline { root: last.root, copied_by: job.clone(), raw_keys: job };
+    let old = [at_root(buckets.old.clone())[0].open().unwrap()];
+    let (changes, summary) = compare_sources(&old, Some(baseline), &buckets.bench.blocks()).await.unwrap();
+
+    assert!(changes.is_empty(), "{:?}", buckets.reported(&summary, FileReason::Removed));
+}
+
 fn with_rules(job: CopyJob, rules: MirrorRules) -> CopyJob {
     let Mode::Mirror { previous, .. } = job.mode else { panic!("the job is no mirror") };
     CopyJob { mode: Mode::Mirror { previous, rules }, ..job }

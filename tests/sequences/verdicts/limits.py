@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from .judges import Comparison, Difference
-from .places import Entry, fits_a_folder, is_text
+from .places import Entry, is_text
 
 DIRECTORY_TYPE = "application/x-directory"
 
@@ -65,10 +65,9 @@ def limit_of(case: Case) -> str | None:
     return next((name for name, applies in LIMITS.items() if applies(case)), None)
 
 
-def survives_a_mirror(path: str, entry: Entry, now: Comparison) -> bool:
+def survives_a_mirror(path: str, entry: Entry) -> bool:
     """What `--delete-foreign` reports in place of removing it (docs/semantics/sync.md, "Removals")."""
-    is_odd_key = not now.is_between_buckets and not fits_a_folder(path.removesuffix("/"))
-    return entry.kind in ("fifo", "socket") or not is_text(path) or is_odd_key
+    return not is_text(path if entry.kind == "directory" else path.rpartition("/")[0])
 
 
 def is_verified(path: str, now: Comparison) -> bool:

@@ -224,7 +224,7 @@ class Pass:
             for other, entry in self.now.target.items()
             if other not in self.now.selected
             or self.options.has("--no-delete")
-            or (other in pair.foreign and (not removes_all or survives_a_mirror(other, entry, self.now)))
+            or (other in pair.foreign and (not removes_all or survives_a_mirror(other, entry)))
         }
         return is_tree and clashes(path, staying)
 
@@ -256,9 +256,7 @@ class Pass:
         is_mirror = self.options.has("--delete-foreign")
         staying = [path for path in self.now.target if path not in self.now.selected]
         staying += [
-            path
-            for path, entry in self.pair.foreign.items()
-            if not is_mirror or survives_a_mirror(path, entry, self.now)
+            path for path, entry in self.pair.foreign.items() if not is_mirror or survives_a_mirror(path, entry)
         ]
         if self.command == "rule":
             # It runs no pass while its copy has the version, so what --no-delete has kept stays until then.

@@ -52,6 +52,7 @@ use self::service::Service;
 use self::types::{Object, SYMLINK, Wanted};
 use super::attributes::Attributes;
 use super::bucket::Bucket;
+use super::http::DOT_SEGMENT;
 use super::owners::Owners;
 use super::relay::Relay;
 use super::selector::Selector;
@@ -503,6 +504,14 @@ impl StorageBackend for Objects {
 
     async fn remove_file(&self, path: &RelativePath) -> Result<(), TransferError> {
         if path.is_root() { Ok(()) } else { self.service.delete(&self.key(path)).await }
+    }
+
+    async fn remove_unlisted(&self, entry: &ReportedFile) -> Result<(), TransferError> {
+        let key = format!("{}{}", self.client.prefix, entry.path);
+        if !self.can_delete(&key).await? {
+            return Err(self.client.bad_entry(&key, DOT_SEGMENT));
+        }
+        self.service.delete(&key).await
     }
 
     async fn remove_all(&self) -> Result<(), TransferError> {

@@ -5,6 +5,57 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 
+pub(super) const FIFO: &str = "it is a fifo";
+pub(super) const SOCKET: &str = "it is a socket";
+pub(super) const DEVICE: &str = "it is a device";
+/// An SFTP server need not say which kind of special file it is.
+pub(super) const SPECIAL: &str = "it is not a file, a directory or a link";
+pub(super) const LINK_NOT_UTF8: &str = "the target of the link is not UTF-8";
+/// An entry with this reason is reported with its name escaped as ASCII. It is no directory.
+pub(crate) const NOT_UTF8: &str = "its name is not UTF-8";
+const DIRECTORY_NOT_UTF8: &str = "its name is not UTF-8, so its contents were not listed";
+
+/// Why an entry whose name is not UTF-8 is left out.
+pub(super) const fn not_utf8(is_directory: bool) -> &'static str {
+    if is_directory { DIRECTORY_NOT_UTF8 } else { NOT_UTF8 }
+}
+
+/// Whether a skipped entry of a folder is reported under its real path, and is no directory.
+pub(crate) fn is_special_file(entry: &ReportedFile) -> bool {
+    [FIFO, SOCKET, DEVICE, SPECIAL, LINK_NOT_UTF8].contains(&entry.message.as_str())
+}
+
+/// The directory of a skipped entry of a folder, and the bytes of its name there.
+pub(super) fn directory_and_name(entry: &ReportedFile) -> (&str, Vec<u8>) {
+    let (directory, name) = entry.path.rsplit_once('/').unwrap_or(("", &entry.path));
+    (directory, if entry.message == NOT_UTF8 { unescaped(name) } else { name.into() })
+}
+
+/// The name of a skipped entry as a listing shows it to the filter.
+pub(crate) fn name_for_filters(entry: &ReportedFile) -> String {
+    match directory_and_name(entry) {
+        _ if entry.message != NOT_UTF8 => entry.path.clone(),
+        ("", name) => String::from_utf8_lossy(&name).into_owned(),
+        (directory, name) => format!("{directory}/{}", String::from_utf8_lossy(&name)),
+    }
+}
+
+/// The reverse of `escape_ascii`.
+fn unescaped(name: &str) -> Vec<u8> {
+    let mut rest = name.bytes();
+    let mut next_byte = || match rest.next()? {
+        b'\\' => match rest.next()? {
+            b'n' => Some(b'\n'),
+            b'r' => Some(b'\r'),
+            b't' => Some(b'\t'),
+            b'x' => u8::from_str_radix(str::from_utf8(&[rest.next()?, rest.next()?]).ok()?, 16).ok(),
+            quoted => Some(quoted),
+        },
+        plain => Some(plain),
+    };
+    std::iter::from_fn(&mut next_byte).collect()
+}
+
 /// Collects skipped and unreadable entries. The receiver of a listing takes them while the listing runs. Clones share
 /// one collection.
 #[derive(Debug, Clone, Default)]
@@ -33,5 +84,17 @@ impl SkipLog {
     #[must_use]
     pub fn take(&self) -> Vec<ReportedFile> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_escaped_name_gives_back_every_byte() {
+        let name: Vec<u8> = (1..=u8::MAX).filter(|byte| *byte != b'/').chain(*br"\x41").collect();
+        let entry = ReportedFile::new(format!("a\\n/é/{}", name.escape_ascii()), FileReason::Unsupported, NOT_UTF8);
+        assert_eq!(directory_and_name(&entry), ("a\\n/é", name));
     }
 }

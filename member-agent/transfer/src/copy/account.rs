@@ -9,12 +9,11 @@ use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::RelativePath;
 
 use super::job::CopyReport;
-use super::plan::{FOREIGN, LOST_AND_FOUND};
-use super::retained::Retained;
+use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use super::shared::Shared;
 use super::verbatim;
 use crate::TransferError;
-use crate::backend::raw_keys;
+use crate::backend::{raw_keys, skipped};
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, Listing};
 
@@ -213,9 +212,13 @@ impl Extras<'_> {
         if own_row.is_some_and(|reason| Class::of(reason).is_lacking()) {
             return Ok(());
         }
-        let is_recorded = verbatim::is_recorded(self.shared, &file.path)?;
-        let (reason, message) =
-            if is_recorded { (FileReason::Retained, RETAINED) } else { (FileReason::Foreign, FOREIGN) };
+        let (reason, message) = if self.filters.excludes_key(&skipped::name_for_filters(file)) {
+            (FileReason::Excluded, EXCLUDED)
+        } else if verbatim::is_recorded(self.shared, &file.path)? {
+            (FileReason::Retained, RETAINED)
+        } else {
+            (FileReason::Foreign, FOREIGN)
+        };
         self.account.add(Class::of(reason), 1);
         if own_row.is_none() {
             self.shared.listing.report(&ReportedFile::new(&file.path, reason, message))?;

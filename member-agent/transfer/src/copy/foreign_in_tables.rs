@@ -88,7 +88,15 @@ impl<'a> ForeignInTables<'a> {
     pub(super) fn is_exempt(&self, there: &Listed, in_the_way: bool) -> bool {
         let key = raw_keys::key_of(&there.path);
         let name = key.as_deref().unwrap_or(there.path.as_str());
-        let is_directory = there.entry.is_directory() || name.ends_with('/');
+        self.exempts(name, there.entry.is_directory() || name.ends_with('/'), in_the_way)
+    }
+
+    /// [`Self::is_exempt`] for a name that need not be a valid path.
+    pub(super) fn exempts_key(&self, key: &str) -> bool {
+        self.exempts(key, key.ends_with('/'), false)
+    }
+
+    fn exempts(&self, name: &str, is_directory: bool, in_the_way: bool) -> bool {
         let excludes = |(top, patterns): &(RelativePath, Matcher)| {
             let below = raw_keys::key_below(top, name).map(|below| below.trim_end_matches('/'));
             below.is_some_and(|below| patterns.skips(below, is_directory) || !patterns.includes(below, is_directory))

@@ -202,7 +202,7 @@ async fn plan_and_apply(
     (planned.removed, planned.added) = (planned.removed + wrong_pairs, planned.added + wrong_pairs);
     shared.blocking(foreign::report_replaced).await?;
     let restores = Box::pin(archived::restore(shared)).await?;
-    let has_removals = !shared.steps.removals(false, None)?.is_empty();
+    let has_removals = shared.steps.has_removals(false)?;
     let mut files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     check_vanished(shared, files.count(FileReason::Vanished)).await?;
     if breaks_rules(&planned) {
@@ -335,8 +335,8 @@ fn intent(shared: &Shared, stopped_by: Option<Limit>) -> Result<Intent, Transfer
         && !job.keeps_locks
         && steps.retained(None)?.is_empty()
         && steps.writes.page(None)?.is_empty()
-        && steps.removals(true, None)?.is_empty()
-        && steps.removals(false, None)?.is_empty();
+        && !steps.has_removals(true)?
+        && !steps.has_removals(false)?;
     Ok(match job.mode {
         Mode::Mirror { .. } | Mode::Check if is_idle => Intent::Nothing,
         Mode::Check if job.is_read_only() => Intent::Nothing,

@@ -1,7 +1,7 @@
 //! Plans a pass from the two listings and the journal, without any request: which files to write, rename and remove,
 //! and which cannot be copied.
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath, Root, Totals, walk};
 use fluvial_base::transfer::{Changes, Traffic};
 
@@ -10,20 +10,17 @@ use super::foreign;
 use super::foreign_in_tables::{self, Fate, ForeignInTables};
 use super::job::{Mode, Verify};
 use super::removal::EDITED;
-use super::retained::Retained;
+use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use super::shared::Shared;
 use super::steps::{Owner, Resemblance};
 use super::traffic::Estimate;
-use super::verbatim;
+use super::{unlisted, verbatim};
 use crate::TransferError;
 use crate::backend::{Detail, Tag, raw_keys};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, PAGE, Rows, tag_in};
 
-pub(super) const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
-/// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
-pub(super) const LOST_AND_FOUND: &str = "lost+found";
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
@@ -203,20 +200,7 @@ impl Planner<'_> {
                 }
             }
         }
-        for skipped in shared.at_target.reported_as(FileReason::Unsupported, PAGE as u32)? {
-            let row =
-                RelativePath::parse(&skipped.path).ok().map(|path| shared.listing.get(&path)).transpose()?.flatten();
-            // The source may have such an entry too. It then stays left out, since nobody has compared the two.
-            let is_at_source = row.is_some() || shared.listing.reason_of(&skipped.path)?.is_some();
-            let is_volumes_own = job.is_volume && skipped.path == LOST_AND_FOUND;
-            let is_foreign = !(is_at_source || is_volumes_own || verbatim::is_recorded(shared, &skipped.path)?);
-            // A check knows only the version, so it cannot tell whose a key outside of it is.
-            let is_unknown = job.mode == Mode::Check && shared.target.keeps_attributes();
-            if is_foreign && !is_unknown && job.mode.is_in_place() {
-                shared.listing.report(&ReportedFile::new(skipped.path, FileReason::Foreign, FOREIGN))?;
-            }
-        }
-        Ok(())
+        unlisted::plan(shared, &retained, &self.in_tables, &mut self.changes)
     }
 
     /// Plans what happens to each entry of the source.
@@ -234,7 +218,8 @@ impl Planner<'_> {
             let is_hidden = is_directory
                 && target_has_report
                 && listed.is_none()
-                && shared.at_target.reported(&row.path)?.is_some();
+                && shared.at_target.reported(&row.path)?.is_some()
+                && !shared.steps.is_obstructed(&row.path)?;
             if obstructed.is_some() || is_hidden || reported == Some(FileReason::Refused) {
                 if reported != Some(FileReason::Refused) {
                     shared.report(&row.path, FileReason::Refused, OBSTRUCTED)?;

@@ -12,7 +12,7 @@ use super::foreign_in_tables::REMOVED;
 use super::shared::Shared;
 use super::steps::{Owner, PlannedRemoval};
 use super::tables::for_rows_below;
-use super::verbatim;
+use super::{unlisted, verbatim};
 use crate::TransferError;
 use crate::gate::Permit;
 use crate::kept::Method;
@@ -27,6 +27,8 @@ pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -
     if !shared.tables.is_empty() {
         Box::pin(remove_commits(shared, permit, if early { Which::Early } else { Which::Late })).await?;
     }
+    // These go first, so that the directories around them become empty.
+    Box::pin(unlisted::remove(shared, early)).await?;
     let mut before = None;
     loop {
         let page = shared.steps.removals(early, before.as_ref())?;

@@ -18,6 +18,10 @@ use crate::gate::Permit;
 use crate::kept::Method;
 use crate::records::listing::Listed;
 
+pub(super) const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
+/// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
+
 /// Plans the entries that stay. It must be given entries in path order.
 pub(super) struct Retained<'a> {
     shared: &'a Shared,
@@ -39,18 +43,22 @@ impl<'a> Retained<'a> {
     /// Whether the filter of the innermost source around an entry would keep it out of the listing.
     pub(super) fn is_excluded(&self, there: &Listed) -> bool {
         if let Some(key) = raw_keys::key_of(&there.path) {
-            let is_marker = key.ends_with('/');
-            let source =
-                self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, &key)?, matcher)));
-            return source.is_some_and(|(key, matcher)| {
-                let name = key.trim_end_matches('/');
-                matcher.skips(name, is_marker) || !matcher.includes(name, is_marker)
-            });
+            return self.excludes_key(&key);
         }
         let is_directory = there.entry.is_directory();
         let source = self.filters.iter().find_map(|(top, matcher)| Some((there.path.strip_prefix(top)?, matcher)));
         source.is_some_and(|(path, matcher)| {
             matcher.skips(path.as_str(), is_directory) || !matcher.includes(path.as_str(), is_directory)
+        })
+    }
+
+    /// [`Self::is_excluded`] for a name that need not be a valid path. That of a marker ends with a slash.
+    pub(super) fn excludes_key(&self, key: &str) -> bool {
+        let is_marker = key.ends_with('/');
+        let source = self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, key)?, matcher)));
+        source.is_some_and(|(key, matcher)| {
+            let name = key.trim_end_matches('/');
+            matcher.skips(name, is_marker) || !matcher.includes(name, is_marker)
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use rusqlite::{OptionalExtension as _, ToSql, params};
 
@@ -17,6 +18,7 @@ const SCHEMA: &str = "
     ) WITHOUT ROWID;
     CREATE TABLE kept (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE obstacles (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE unlisted (name TEXT PRIMARY KEY, message TEXT NOT NULL, is_early INTEGER NOT NULL) WITHOUT ROWID;
     CREATE TABLE retained (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE moved (key BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE TABLE owners (key BLOB PRIMARY KEY, path TEXT NOT NULL, is_foreign INTEGER NOT NULL) WITHOUT ROWID;
@@ -92,9 +94,37 @@ impl Steps {
             file.and_then(|(file, _)| file.digest).map(|digest| *digest.as_bytes()),
         ];
         if in_the_way {
-            self.execute("INSERT INTO obstacles VALUES (?1, ?2)", &values[..2])?;
+            self.add_obstacle(&there.path)?;
         }
         self.execute("INSERT INTO removals VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, NULL, 0)", values).map(drop)
+    }
+
+    /// Makes the writes at and below a path wait for the early removals.
+    pub(super) fn add_obstacle(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO obstacles VALUES (?1, ?2)", params![path.sort_key(), path.as_str()]).map(drop)
+    }
+
+    /// Plans to remove an entry that only the report of the target's listing has.
+    pub(super) fn remove_unlisted(&self, entry: &ReportedFile, in_the_way: bool) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO unlisted VALUES (?1, ?2, ?3)", params![entry.path, entry.message, in_the_way])
+            .map(drop)
+    }
+
+    /// A page of the early or of the late removals of such entries, whose names come after `after`.
+    pub(super) fn unlisted(&self, early: bool, after: &str) -> Result<Vec<ReportedFile>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT name, message FROM unlisted WHERE name > ?1 AND is_early = ?2 ORDER BY name LIMIT ?3";
+            let mut statement = connection.prepare_cached(sql)?;
+            let rows = statement.query_map(params![after, early, PAGE as i64], |row| {
+                Ok(ReportedFile { path: row.get(0)?, reason: FileReason::Unsupported, message: row.get(1)? })
+            })?;
+            rows.collect()
+        })
+    }
+
+    /// Whether any early removal is planned, or any late one.
+    pub(super) fn has_removals(&self, early: bool) -> Result<bool, TransferError> {
+        Ok(!self.removals(early, None)?.is_empty() || !self.unlisted(early, "")?.is_empty())
     }
 
     pub(super) fn has_obstacles(&self) -> Result<bool, TransferError> {
@@ -143,7 +173,8 @@ impl Steps {
         let held = "FROM removals WHERE is_early = ?1 AND key NOT IN (SELECT key FROM moved)";
         self.execute(&format!("REPLACE INTO kept SELECT key, path {held}"), params![early])?;
         let files = self.execute(&format!("DELETE {held} AND NOT is_directory"), params![early])?;
-        self.execute(&format!("DELETE {held}"), params![early]).map(|_| files as u64)
+        let unlisted = self.execute("DELETE FROM unlisted WHERE is_early = ?1", params![early])?;
+        self.execute(&format!("DELETE {held}"), params![early]).map(|_| (files + unlisted) as u64)
     }
 
     /// Records that the contents of `old` are verified under their new name.

@@ -3,6 +3,7 @@
 //! Every change goes through the descriptor of its directory, opened one component at a time without following links, so
 //! replacing a parent with a symlink cannot redirect it. Only the root may be a link.
 
+use std::ffi::OsStr;
 use std::fs::{self, File as FsFile, Metadata, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -128,6 +129,11 @@ impl Directory {
         let Some(found) = self.metadata(name)? else { return Ok(()) };
         let kind = if found.is_dir() { UnlinkatFlags::RemoveDir } else { UnlinkatFlags::NoRemoveDir };
         if_inside(changing(&[self], || unlinkat(&self.0, name, kind))).map(drop)
+    }
+
+    /// Removes an entry that is no directory, if it is there.
+    pub(super) fn unlink(&self, name: &OsStr) -> io::Result<()> {
+        if_inside(changing(&[self], || unlinkat(&self.0, name, UnlinkatFlags::NoRemoveDir))).map(drop)
     }
 
     /// Moves the entry `old` of the directory `from` into this directory as `new`. If that replaces a file, the moved

@@ -6,8 +6,10 @@
 
 use std::any::Any;
 use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::fs::File as FsFile;
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -35,7 +37,7 @@ use crate::backend::owners::Owners;
 use crate::backend::relay::Relay;
 use crate::backend::temporaries::Temporaries;
 use crate::backend::types::{Detail, Found, PartLimits, Tag, TargetState, Written};
-use crate::backend::{Download, Reader, StorageBackend, advice};
+use crate::backend::{Download, Reader, StorageBackend, advice, skipped};
 
 /// A directory as a target that is always visible.
 pub(crate) struct InPlace {
@@ -470,6 +472,17 @@ impl StorageBackend for InPlace {
                 Err(error) if matches!(error.kind(), ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists) => Ok(()),
                 removed => removed,
             }
+        })
+        .await
+    }
+
+    async fn remove_unlisted(&self, entry: &ReportedFile) -> Result<(), TransferError> {
+        let (directory, name) = skipped::directory_and_name(entry);
+        let directory = if directory.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(directory) };
+        let directory = directory.map_err(|error| TransferError::BadJob { what: error.to_string() })?;
+        self.run("remove", &directory, move |root, directory| {
+            let opened = if_inside(Directory::open(root, directory, false))?;
+            opened.map_or(Ok(()), |opened| opened.unlink(OsStr::from_bytes(&name)))
         })
         .await
     }

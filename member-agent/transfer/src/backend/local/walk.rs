@@ -24,6 +24,7 @@ use super::{acl, write};
 use crate::TransferError;
 use crate::access::{data_dirs, protected};
 use crate::backend::selector::Pass;
+use crate::backend::skipped;
 use crate::backend::types::{Found, Tag, check_link, check_link_target};
 
 /// The suffix of a prefix that stands for exactly one entry and everything below it. For any other prefix, all names in
@@ -225,7 +226,7 @@ impl<'a> Walk<'a> {
             None => {
                 let escaped = name.as_bytes().escape_ascii().to_string();
                 let shown = format!("{}{escaped}", below("").escape_debug());
-                return self.unsupported(&below(&escaped), shown, "its name is not UTF-8");
+                return self.unsupported(&below(&escaped), shown, skipped::not_utf8(is_directory));
             }
         };
         let metadata = if is_followed { self.follow(directory, full) } else { metadata() };
@@ -392,7 +393,7 @@ pub(super) fn stat_entry(
         Entry::File(File { size, mtime_ns: mtime_of(metadata), mode, digest: None })
     } else if kind.is_symlink() {
         let target = fs::read_link(full).map_err(io)?;
-        let target = target.to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
+        let target = target.to_str().ok_or_else(|| refuse(skipped::LINK_NOT_UTF8))?;
         if inner.view.keeps_links {
             check_link_target(target).map_err(|why| refuse(&why))?;
         } else {
@@ -401,11 +402,11 @@ pub(super) fn stat_entry(
         }
         Entry::Symlink { target: target.to_owned() }
     } else if kind.is_fifo() {
-        return Err(refuse("it is a fifo"));
+        return Err(refuse(skipped::FIFO));
     } else if kind.is_socket() {
-        return Err(refuse("it is a socket"));
+        return Err(refuse(skipped::SOCKET));
     } else {
-        return Err(refuse("it is a device"));
+        return Err(refuse(skipped::DEVICE));
     };
     Ok(Found { path: path.clone(), entry, tag: tag_of(metadata) })
 }

@@ -230,6 +230,11 @@ impl Objects {
         Ok(Some(Found { path, entry, tag: object.tag() }))
     }
 
+    /// Whether a request to delete this key reaches no other key.
+    pub(super) async fn can_delete(&self, key: &str) -> Result<bool, TransferError> {
+        Ok(!has_dot_segment(key) || self.dialect.deletes_dot_segments || self.keeps_dot_segments().await?)
+    }
+
     /// Removes all objects below the prefix. A key that no request can name safely fails the call, but only after the other
     /// objects are removed.
     pub(super) async fn remove_tree(&self) -> Result<(), TransferError> {
@@ -240,7 +245,7 @@ impl Objects {
         while let Some(page) = self.next_page(&mut cursor, self.dialect.page).await? {
             let mut files = Vec::new();
             for Object { key, is_directory, .. } in page {
-                if has_dot_segment(&key) && !self.dialect.deletes_dot_segments && !self.keeps_dot_segments().await? {
+                if !self.can_delete(&key).await? {
                     left.get_or_insert(key);
                 } else if is_directory || key.ends_with('/') {
                     directories.push(key)

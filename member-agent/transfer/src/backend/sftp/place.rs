@@ -12,6 +12,7 @@ use super::error::{Error, Result, if_possible, if_present};
 use super::parents::Parents;
 use super::session::{Handle, Open, Session};
 use super::wire::Stat;
+use crate::backend::skipped;
 use crate::backend::types::{Found, Tag, check_link_target, written_mode};
 
 const SECOND: i64 = 1_000_000_000;
@@ -62,7 +63,7 @@ pub(super) fn describe(path: RelativePath, stat: Stat) -> Result<Found> {
         return Ok(Found { path, entry: Entry::Directory { mode }, tag: Tag("directory".to_owned()) });
     }
     if !stat.is_file() {
-        return Err(Error::BadEntry("it is not a file, a directory or a link".to_owned()));
+        return Err(Error::BadEntry(skipped::SPECIAL.to_owned()));
     }
     let unknown = || Error::BadEntry("the server does not report its size and time".to_owned());
     let (size, mtime) = stat.size.zip(stat.mtime).ok_or_else(unknown)?;
@@ -90,7 +91,7 @@ impl Place {
             return describe(path, stat);
         }
         let target = String::from_utf8(self.session.read_link(&self.full).await?);
-        let target = target.map_err(|_| Error::BadEntry("the target of the link is not UTF-8".to_owned()))?;
+        let target = target.map_err(|_| Error::BadEntry(skipped::LINK_NOT_UTF8.to_owned()))?;
         check_link_target(&target).map_err(Error::BadEntry)?;
         let tag = Tag(format!("link-{}", blake3::hash(target.as_bytes())));
         Ok(Found { path, entry: Entry::Symlink { target }, tag })

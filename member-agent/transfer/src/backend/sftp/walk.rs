@@ -14,7 +14,7 @@ use super::tree::{CONCURRENT_DIRECTORIES, CONCURRENT_ENTRIES, Tree};
 use crate::TransferError;
 use crate::backend::local::is_temporary;
 use crate::backend::selector::Selector;
-use crate::backend::skipped::SkipLog;
+use crate::backend::skipped::{self, SkipLog};
 use crate::backend::types::{Found, Tag, check_link};
 
 /// What listings show.
@@ -109,7 +109,9 @@ impl View {
                 continue;
             }
             match str::from_utf8(&name).map(|name| directory.join(name)) {
-                Err(_) => self.unsupported(tree, &below(&name.escape_ascii()), "its name is not UTF-8")?,
+                Err(_) => {
+                    self.unsupported(tree, &below(&name.escape_ascii()), skipped::not_utf8(stat.is_directory()))?
+                }
                 Ok(Err(error)) => self.unsupported(tree, &text, error)?,
                 Ok(Ok(path)) if !stat.is_directory() && path.name().is_some_and(is_temporary) => {
                     contents.temporaries.push((path, tag_of(stat)));
