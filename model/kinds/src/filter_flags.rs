@@ -56,8 +56,10 @@ pub struct Translation {
 pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
     let is_mixed = flags.iter().any(Flag::is_include) && !flags.iter().all(Flag::is_include);
     // Neither tool has `!`, so such flags were written as the lines of a `.gitignore`.
-    if !is_mixed || flags.iter().any(|flag| flag.pattern().starts_with('!')) {
+    if flags.iter().any(|flag| flag.pattern().starts_with('!')) {
         return Ok(Translation { filter: as_lists(flags), warning: None });
+    } else if !is_mixed {
+        return Ok(Translation { filter: as_lists(flags), warning: flags.iter().find_map(excludes_less) });
     }
     match flags.iter().position(Flag::excludes_all) {
         Some(0) => as_aws_cli(&flags[1..]),
@@ -72,6 +74,23 @@ pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
             Ok(Translation { filter: as_lists(flags), warning: Some(warning.to_owned()) })
         }
     }
+}
+
+/// A warning if an `--exclude` leaves out fewer files than in rsync, or than in the AWS CLI. Such a pattern has always
+/// been read as in a `.gitignore`, so it cannot be refused.
+fn excludes_less(flag: &Flag) -> Option<String> {
+    let pattern = flag.pattern();
+    if flag.is_include() || !is_anchored(pattern) || pattern.starts_with(['/', '*']) {
+        return None;
+    }
+    let shown = crate::names::printable(pattern);
+    // A final star makes no difference, because it also matches a directory with all that is in it.
+    let has_inner_star = pattern.trim_end_matches(['*', '/']).replace("**", "").contains('*');
+    let stars = if has_inner_star { "; unlike in the AWS CLI, only ** matches a slash" } else { "" };
+    Some(format!(
+        "{flag} matches only at the top of the source, unlike in rsync: write '**/{shown}' for any depth, or '/{shown}' \
+         for the top{stars}"
+    ))
 }
 
 fn as_lists(flags: &[Flag]) -> SourceFilter {
@@ -207,6 +226,19 @@ mod tests {
         };
         let matcher = translate(&flags.split(' ').map(flag).collect::<Vec<_>>())?.filter.compile().unwrap();
         Ok(FILES.split(' ').filter(|file| !matcher.skips(file, false)).collect::<Vec<_>>().join(" "))
+    }
+
+    // Promise: locations/filter-warning
+    #[test]
+    fn an_exclusion_that_another_tool_reads_more_widely_gets_a_warning() {
+        let warning = |pattern: &str| translate(&[Flag::Exclude(pattern.to_owned())]).unwrap().warning;
+        for clear in ["*.log", "cache", "cache/", "/cache/*", "**/cache/*", "*/cache/*"] {
+            assert_eq!(warning(clear), None);
+        }
+        for pattern in ["cache/*", "logs/2.log", "a/**/*"] {
+            assert!(warning(pattern).unwrap().ends_with(&format!("or '/{pattern}' for the top")));
+        }
+        assert!(warning("a/*.log").unwrap().ends_with("only ** matches a slash"));
     }
 
     // Promise: locations/filter-order
