@@ -51,6 +51,8 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
     run(api, &comparison, 1, "1 of the source's entries could not be compared");
     run(api, &format!("{comparison} --allow-left-out"), 0, "1 left out");
 
+    let skips = r#"{"spec": {"options": {"skip_unsupported": "true"}}}"#;
+    api.kubectl(&["patch", "storage", "one", "--type=merge", "-p", skips]).unwrap();
     let plan = api.fluvial(&["cutover", "odd", "--to", "one", "--dry-run"]).unwrap_or_else(|said| said);
     assert!(plan.contains("the real run would stop: the source has entries that are not copied"), "{plan}");
     run(api, "cutover odd --to one", 1, "--allow-left-out");
@@ -59,4 +61,7 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
     fs::rename(source.join("socket"), source.join("another")).unwrap();
     run(api, "verify odd --old-source", 1, "they are not the 1 that the cutover left out");
     run(api, "verify odd --old-source --allow-left-out", 0, "another");
+
+    UnixListener::bind(mirror.join("late")).unwrap();
+    run(api, "cutover odd --undo", 0, "that no version holds were not counted (");
 }

@@ -66,7 +66,7 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         let time = rescan::version_time(&state.known);
         format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
     });
-    state.status.passes.remark = unlisted.unwrap_or_default();
+    state.status.passes.remark = unlisted.or_else(|| uncounted(state, source)).unwrap_or_default();
     let Some(what) = describe(state, cutover, work, result) else { return Next::Continue };
     if state.action.cutover().abandon_changes {
         state.status.passes.remark += &format!(
@@ -85,6 +85,16 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return state.finish(OperationPhase::Complete, Reason::DryRun, &format!("planned only{clause}"));
     }
     state.fail(Reason::SourceChanged, &format!("nothing was changed, because {why}"))
+}
+
+/// A warning if the scan of the new source has left entries out, since no version shows their changes.
+fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
+    let left_out = state.known.report.as_ref()?.unsupported()?;
+    Some(format!(
+        "; warning: changes to the entries of {source} that no version holds were not counted ({}); `fluvial verify` with \
+         both locations compares them",
+        left_out.line()
+    ))
 }
 
 /// Describes the changes that the old sources lack, and records them in the status. `None` if there are none.
