@@ -72,6 +72,8 @@ fluvial verify s3://archive/a
 fails Different fluvial verify ./a
 fluvial verify ./disk/a --repair
 diff -r a disk/a
+fluvial sync ./disk/a --to ./disk/onward
+fluvial verify ./disk/a 2>&1 | grep 'only the copies of .*/disk/a are checked; it is itself a copy of dataset a'
 rm -r a
 fluvial verify ./a
 

@@ -236,9 +236,16 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
         )));
     };
     let mut plan = Plan::default();
-    for (_, other, _) in found.iter().filter(|(_, _, other)| other.is_some() == copy.is_some()) {
-        let command = inputs.command(&format!("verify {}", other.metadata.name));
-        plan.warnings.push(format!("{uri} also belongs to dataset {}, which {command} checks", other.metadata.name));
+    for (_, other, other_copy) in &found {
+        let name = &other.metadata.name;
+        let command = inputs.command(&format!("verify {name}"));
+        if other_copy.is_some() == copy.is_some() {
+            plan.warnings.push(format!("{uri} also belongs to dataset {name}, which {command} checks"));
+        } else if other_copy.is_some() {
+            plan.warnings.push(format!(
+                "only the copies of {uri} are checked; it is itself a copy of dataset {name}, which {command} checks"
+            ));
+        }
     }
     plan.resolved.datasets.push(dataset.clone());
     match copy.and_then(|home| Some((home, inputs.known.storages.get(&home.storage)?))) {
