@@ -119,7 +119,11 @@ impl From<EngineError> for WorkError {
             EngineError::SourceDiffers { .. } => Reason::SourceChanged,
             EngineError::NoSource { .. } => Reason::Invalid,
             EngineError::NotFound { .. } => Reason::NotFound,
-            EngineError::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => Reason::NoSpace,
+            EngineError::Io { source, .. }
+                if matches!(source.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) =>
+            {
+                Reason::NoSpace
+            }
             EngineError::Manifest { .. }
             | EngineError::NotPrepared { .. }
             | EngineError::Superseded { .. }
