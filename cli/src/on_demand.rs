@@ -133,7 +133,10 @@ fn warn_of_differences(fleet: Pid) {
         eprintln!("warning: the local fleet keeps the proxy variables that it was started with; {advice}");
     }
     if ours.umask & !theirs.umask != 0 {
-        eprintln!("warning: the local fleet keeps the umask {:03o} that it was started with; {advice}", theirs.umask);
+        eprintln!(
+            "warning: except in a sync, the local fleet keeps the umask {:03o} that it was started with; {advice}",
+            theirs.umask
+        );
     }
 }
 
