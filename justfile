@@ -13,8 +13,8 @@ default:
 check:
     ./test --check
     tests/bed/install build
-    cargo clippy --workspace --all-targets --locked -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --locked
+    cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --document-private-items --locked
 
 # The short run, or these suites: `just test --list` prints them.
 test *ARGS:
@@ -27,13 +27,13 @@ fix:
     ruff format .
     sdk/python/tools/unasync.py
     ui/run fix
-    cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --all-targets --all-features --fix --allow-dirty --allow-staged
     cargo fmt --all
 
 # Run the hub fault injection tests once per seed, and tabulate the results. FLUVIAL_KILLS=N for more of each fault.
 faults *SEEDS:
     tests/bed/install build kubectl network
-    cargo run -p fluvial-tests --bin faults -- {{SEEDS}}
+    cargo run -p fluvial-tests --features programs --bin faults -- {{SEEDS}}
 
 # Look for lost data with seeded sequences of commands: give seeds to replay, or `--minutes 60` for fresh ones. Tests $FLUVIAL_BIN if set.
 sequences *ARGS:
@@ -58,7 +58,7 @@ deny:
 
 # Run the demo.
 demo *ARGS:
-    cargo run --profile quick -- demo {{ARGS}}
+    cargo run -- demo {{ARGS}}
 
 # Take the manual's pictures of the web page, on a new sample fleet. Needs root for the fleet's jobs.
 pictures:
@@ -80,7 +80,7 @@ fuzz TARGET SECONDS='600':
 # A real Kubernetes cluster with a real node, joined to a hub, until Ctrl-C (docs/guides/kubernetes.md). Needs root.
 cluster:
     tests/bed/install kubernetes
-    cargo build --locked -p fluvial -p fluvial-tests --bin fluvial --bin cluster
+    cargo build --locked -p fluvial -p fluvial-tests --features fluvial-tests/programs --bin fluvial --bin cluster
     target/debug/cluster
 
 # Install the peers for one area's benchmarks, or for all.
@@ -92,7 +92,7 @@ bench AREA *ARGS: (bench-setup AREA) (release-dependencies 'restore') && (releas
     if [[ {{AREA}} == python ]]; then \
       cargo build --release --locked -p fluvial; \
       FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/release/fluvial PYTHONPATH=sdk/python/src python-sdk sdk/python/tests/bench.py; \
-    else cargo run --release -p fluvial-tests --bin bench -- {{AREA}} {{ARGS}}; fi
+    else cargo run --release -p fluvial-tests --features programs --bin bench -- {{AREA}} {{ARGS}}; fi
 
 # Simulate hubs and agents: give seeds to replay, `--minutes 30` for random ones, or `SEED --trace` for a full trace.
 simulate *ARGS:
@@ -104,4 +104,4 @@ simulate-bugs *ARGS:
 
 # Benchmark N members on one hub and on three: memory, change propagation, a full restart and flapping members.
 fleet N="10000" *ARGS: (release-dependencies 'restore') && (release-dependencies 'save')
-    cargo run --release -p fluvial-tests --bin bench -- fleet {{N}} --only members {{ARGS}}
+    cargo run --release -p fluvial-tests --features programs --bin bench -- fleet {{N}} --only members {{ARGS}}

@@ -1,6 +1,6 @@
 //! Measures write and read throughput of three in-process nodes over loopback, with every acknowledged write synced.
 //!
-//! `cargo run --release -p fluvial-raft --example writes [DIR]`; DIR should be on a real disk.
+//! `cargo run --release -p fluvial-raft --features benchmark --example writes [DIR]`; DIR should be on a real disk.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-"""Checks and tests Fluvial. Without arguments, this is the short run: the linters and the suite `default`."""
+"""Tests Fluvial. Without arguments, this is the short run: the suite `default`."""
 
 import argparse
 import math
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from .processes import StepError, logged_to
 from .run import INSTALL, Run, output_of
-from .suites import DEFAULT, ROOT, Suite, load
+from .suites import DEFAULT, Suite, load
 
 FIXED_SEED = 1
 KEPT_RUNS = 20
@@ -34,6 +34,11 @@ def parse_arguments() -> argparse.Namespace:
         type=float,
         metavar="MINUTES",
         help="after the short run, run the suites that end in this time, first those that the latest commits concern",
+    )
+    parser.add_argument(
+        "--lint",
+        action="store_true",
+        help="also run every linter, and build the benchmarks; CI does, and so does `all`",
     )
     return parser.parse_args()
 
@@ -56,11 +61,6 @@ def new_folder(runs: Path) -> Path:
 def set_environment(bed: Path, *, is_seed_fixed: bool) -> None:
     os.environ["FLUVIAL_BED"] = str(bed)
     os.environ["PATH"] = f"{bed / 'bin'}:{os.environ['PATH']}"
-    # The builds that tests start inherit these, and so find everything up to date.
-    os.environ["RUSTC_WORKSPACE_WRAPPER"] = str(ROOT / "tests/checked-rustc")
-    # A first build takes a third less time without incremental state. It has no use for small units either.
-    if os.environ.setdefault("CARGO_INCREMENTAL", "0") == "0":
-        os.environ.setdefault("CARGO_PROFILE_DEV_CODEGEN_UNITS", "16")
     seed = os.environ.setdefault("FLUVIAL_SEED", str(FIXED_SEED if is_seed_fixed else random.getrandbits(32)))
     os.environ.setdefault("PROPTEST_RNG_SEED", seed)
 
@@ -69,7 +69,7 @@ def run_chosen(run: Run, suites: dict[str, Suite], words: list[str]) -> None:
     chosen = [suite for suite in suites.values() if suite.name in words or "all" in words]
     names = [word for word in words if word not in suites and word != "all"]
     components = [component for suite in chosen for component in suite.components]
-    run.build(with_checks=not chosen or suites[DEFAULT] in chosen, components=components)
+    run.build(components)
     if names:
         chosen = [suite for suite in chosen or suites.values() if run.has_tests(suite, names)]
         if not chosen:
@@ -87,7 +87,8 @@ def main() -> int:
     bed = Path(output_of(INSTALL, "--print-path")).parent.absolute()
     set_environment(bed, is_seed_fixed=is_ci or words == [DEFAULT])
     limit = math.inf if arguments.fill is None else arguments.fill + OVERTIME_MINUTES
-    run = Run(new_folder(bed.parent / "test-runs"), is_ci=is_ci, limit_minutes=limit)
+    folder = new_folder(bed.parent / "test-runs")
+    run = Run(folder, is_ci=is_ci, is_linted=arguments.lint or "all" in words, limit_minutes=limit)
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     with logged_to(run.folder / "log"):

@@ -1,4 +1,4 @@
-"""The steps of a run: the linters beside the build, and then each suite."""
+"""The steps of a run: the build, with the linters if they are asked for, and then each suite."""
 
 import math
 import os
@@ -23,6 +23,8 @@ CHECKS = {
     "web page": "ui/run check",
 }
 WORKSPACE = ["--workspace", "--locked"]
+# The features add what only needs to be checked: the benchmarks, the development programs, and Kubernetes' schemas.
+ALL_FEATURES = "--all-features"
 
 
 def output_of(*command: str) -> str:
@@ -33,9 +35,15 @@ def output_of(*command: str) -> str:
 
 
 class Run:
-    def __init__(self, folder: Path, *, is_ci: bool, limit_minutes: float = math.inf) -> None:
+    def __init__(self, folder: Path, *, is_ci: bool, is_linted: bool = False, limit_minutes: float = math.inf) -> None:
         """Keeps its reports in `folder`, and interrupts whatever still runs after `limit_minutes`."""
         self.folder, self.is_ci, self.results = folder, is_ci, Results()
+        self.is_linted = is_linted
+        self.workspace = [*WORKSPACE, ALL_FEATURES] if is_linted else WORKSPACE
+        if is_linted:
+            # The builds that tests start inherit these, and so find everything up to date.
+            os.environ["RUSTC_WORKSPACE_WRAPPER"] = str(ROOT / "tests/checked-rustc")
+            os.environ["FLUVIAL_FEATURES"] = ALL_FEATURES
         self.started = time.monotonic()
         self.deadline = self.started + limit_minutes * 60
 
@@ -60,13 +68,13 @@ class Run:
         for name, line in CHECKS.items():
             self.step(f"checking {name}", "bash", "-c", line)
 
-    def build(self, *, with_checks: bool, components: Sequence[str]) -> None:
-        """Builds all tests. Meanwhile it checks and installs, which often waits for downloads."""
+    def build(self, components: Sequence[str]) -> None:
+        """Builds all tests. Meanwhile it lints and installs, which often waits for downloads."""
         self.step("installing the build tools", INSTALL, "build")
         output_of("tests/dependency-cache", "restore", "debug")
-        self.announce("building, with clippy and rustdoc")
-        with Program(["cargo", "test", *WORKSPACE, "--no-run", "--quiet"]) as build:
-            if with_checks:
+        self.announce("building, with clippy and rustdoc" if self.is_linted else "building")
+        with Program(["cargo", "test", *self.workspace, "--no-run", "--quiet"]) as build:
+            if self.is_linted:
                 self.check()
             if components:
                 self.step("installing the test bed", INSTALL, *components)
@@ -78,7 +86,8 @@ class Run:
         # nextest keeps its reports here also if cargo has another target folder.
         written, kept = ROOT / "target/nextest" / profile / "junit.xml", self.folder / f"{report}.xml"
         written.unlink(missing_ok=True)
-        with Program(["cargo", "nextest", "run", *WORKSPACE, "--profile", profile, *arguments], environment) as nextest:
+        command = ["cargo", "nextest", "run", *self.workspace, "--profile", profile, *arguments]
+        with Program(command, environment) as nextest:
             code = nextest.wait(self.deadline)
         if written.exists():
             shutil.move(written, kept)
@@ -107,7 +116,7 @@ class Run:
 
     def has_tests(self, suite: Suite, names: Sequence[str]) -> bool:
         options = ["--cargo-quiet", "--message-format=oneline", "--filterset", suite.tests]
-        return bool(output_of("cargo", "nextest", "list", *WORKSPACE, *options, *names))
+        return bool(output_of("cargo", "nextest", "list", *self.workspace, *options, *names))
 
     def fill(self, suites: Mapping[str, Suite], until_minute: float) -> None:
         """After the short run, runs those of the other suites that should end in time."""

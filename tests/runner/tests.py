@@ -18,7 +18,10 @@ from .suites import DEFAULT, ROOT, Suite, by_latest_change, load, parse
 
 # Its tests are called after what they do, and the filterset lists those to run.
 NEXTEST = """
-import pathlib, re, signal, sys
+import os, pathlib, re, signal, sys
+if sys.argv[1] == "test":
+    pathlib.Path("built").write_text(" ".join([os.environ.get("RUSTC_WORKSPACE_WRAPPER", "rustc"), *sys.argv[2:]]))
+    sys.exit()
 filterset = sys.argv[sys.argv.index("--filterset") + 1]
 names, is_alone = re.findall("passes|flakes|fails|hangs", filterset), "--test-threads=1" in sys.argv
 if "crashes" in filterset:
@@ -83,6 +86,23 @@ class Runs(unittest.TestCase):
         run = Run(self.folder, is_ci=is_ci, limit_minutes=limit_minutes)
         run.suite(replace(SUITE, tests=tests))
         return run
+
+    def build(self, *, is_linted: bool) -> tuple[str, bool]:
+        """The compiler and the options of the build, and whether the other linters ran."""
+        os.environ.pop("RUSTC_WORKSPACE_WRAPPER", None)
+        (self.folder / "tests").mkdir()
+        (self.folder / "tests/dependency-cache").symlink_to("/bin/true")
+        with mock.patch.dict(steps.CHECKS, {"something": "touch linted"}, clear=True):
+            Run(self.folder, is_ci=False, is_linted=is_linted).build([])
+        return (self.folder / "built").read_text(), (self.folder / "linted").exists()
+
+    def test_the_short_run_compiles_as_the_demo_does(self) -> None:
+        self.assertEqual(self.build(is_linted=False), ("rustc --workspace --locked --no-run --quiet", False))
+
+    def test_ci_lints_every_feature(self) -> None:
+        command = f"{self.folder}/tests/checked-rustc --workspace --locked --all-features --no-run --quiet"
+        self.assertEqual(self.build(is_linted=True), (command, True))
+        self.assertIn("./test --lint ", (ROOT / ".ci/run").read_text())
 
     def test_a_test_that_passes_alone_is_named_as_flaky(self) -> None:
         results = self.run_suite("passes flakes").results

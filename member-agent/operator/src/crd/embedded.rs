@@ -124,6 +124,7 @@ fn reference(fields: &Map<String, Value>) -> Option<&'static Value> {
 }
 
 #[cfg(test)]
+#[cfg(feature = "schema-test")]
 mod tests {
     use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodTemplateSpec};
     use schemars::generate::SchemaSettings;
@@ -158,7 +159,7 @@ mod tests {
         } else {
             assert!(
                 generated == KUBERNETES_SCHEMAS,
-                "embedded.json is out of date: run this test with FLUVIAL_UPDATE_SCHEMAS=1"
+                "embedded.json is out of date: run `FLUVIAL_UPDATE_SCHEMAS=1 ./test --lint embedded_schemas`"
             );
         }
     }
