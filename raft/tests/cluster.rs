@@ -382,8 +382,9 @@ async fn the_leader_backs_off_from_a_stopped_follower() {
     for _ in 0..40 {
         drop(tokio::time::timeout(crate::common::LIMIT, listener.accept()).await.unwrap().unwrap());
     }
-    // A lower bound, which a busy machine cannot break: ten heartbeats a second, and a few attempts to replicate.
-    assert!(started.elapsed() > Duration::from_secs(1), "40 connections in {:?}", started.elapsed());
+    // They usually take three seconds, and without a back-off a few milliseconds. The bound is far from both, because
+    // heartbeats that a busy machine has delayed, and calls from other nodes, can arrive in a burst.
+    assert!(started.elapsed() > Duration::from_millis(200), "40 connections in {:?}", started.elapsed());
     for node in nodes {
         node.stop().await;
     }
