@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_certs::Authority;
+use fluvial_macros::dyn_async;
 use fluvial_member_agent::peers::relay::{RelayBackend, Relays, StaticExports};
 use fluvial_model::file_report::{FileReason, ReportedFile};
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
@@ -41,7 +41,7 @@ fn labelled() -> Attributes {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for Bucket {
     fn name(&self) -> &str {
         "bucket"

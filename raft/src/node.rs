@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
+use fluvial_macros::dyn_async;
 use fluvial_proto::v1;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -496,7 +496,7 @@ async fn forget_history(inner: Arc<Inner>) {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Store for RaftStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         check_key(key)?;

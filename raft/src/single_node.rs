@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use fluvial_base::table::Projection;
+use fluvial_macros::dyn_async;
 
 use crate::config::Config;
 use crate::node::RaftStore;
@@ -20,7 +20,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct NoPeers;
 
-#[async_trait]
+#[dyn_async]
 impl PeerConnector for NoPeers {
     async fn connect(&self, id: u64, address: &str) -> Result<tonic::transport::Channel, ConnectError> {
         Err(ConnectError { id, address: address.to_owned(), source: "there are no peers".into() })

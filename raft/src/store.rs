@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use fluvial_base::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
+use fluvial_macros::dyn_async;
 
 use crate::health::Failure;
 use crate::space::Space;
@@ -140,7 +140,7 @@ impl StoreError {
 }
 
 /// Where a [`Watch`] gets its events.
-#[async_trait]
+#[dyn_async]
 pub trait WatchSource: Send {
     /// The next events, whole revisions in order; waits until there are some. Dropping the future loses nothing.
     async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError>;
@@ -176,7 +176,7 @@ impl Watch {
 }
 
 /// An ordered map with revisions.
-#[async_trait]
+#[dyn_async]
 pub trait Store: Send + Sync + 'static {
     /// The value of `key`, if it exists.
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError>;

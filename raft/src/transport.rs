@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_proto::v1;
 use fluvial_proto::v1::peer_service_client::PeerServiceClient;
 use futures::{Stream, StreamExt as _};
@@ -75,7 +75,7 @@ pub struct ConnectError {
 }
 
 /// Creates channels to other hubs. It handles certificates and names, which this crate does not.
-#[async_trait]
+#[dyn_async]
 pub trait PeerConnector: Send + Sync + 'static {
     /// A channel to node `id` at `address`, and to no other node.
     async fn connect(&self, id: u64, address: &str) -> Result<Channel, ConnectError>;

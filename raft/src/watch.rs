@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
-use async_trait::async_trait;
 use fluvial_base::store::{Event, Revision};
+use fluvial_macros::dyn_async;
 use rusqlite::Connection;
 use tokio::sync::{Semaphore, watch};
 
@@ -278,7 +278,7 @@ impl Drop for LocalWatch {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl WatchSource for LocalWatch {
     async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError> {
         loop {

@@ -17,6 +17,8 @@ struct AllowedDependencies {
     why: &'static str,
 }
 
+const MACROS: &str = "fluvial-macros";
+
 const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
     AllowedDependencies {
         from: "fluvial-base",
@@ -40,6 +42,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "hubs and agents keep manifest blocks in the same way",
     },
     AllowedDependencies { from: "fluvial-checksums", to: &[], why: "hubs and agents both check their own files" },
+    AllowedDependencies { from: MACROS, to: &[], why: "every crate may use it" },
     AllowedDependencies {
         from: "fluvial-certs",
         to: &["fluvial-runtime"],
@@ -286,7 +289,7 @@ fn forbidden<'a>(drawn: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<Str
             None => {
                 Some(format!("{from} → {to}: {from} has no row in ALLOWED_DEPENDENCIES; decide what it may depend on"))
             }
-            Some(arrows) if arrows.to.contains(&to) => None,
+            Some(arrows) if to == MACROS || arrows.to.contains(&to) => None,
             Some(arrows) => Some(format!("{from} → {to}: {}", arrows.why)),
         })
         .collect()

@@ -56,6 +56,7 @@ mod lineage;
 mod links;
 mod loads;
 mod long_lines;
+mod macros;
 mod main_job;
 mod migration;
 mod models;

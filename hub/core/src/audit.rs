@@ -18,12 +18,12 @@ pub mod call;
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use fluvial_base::audit::Entry;
 use fluvial_base::store::{KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_kinds::kinds::kind_of_key;
+use fluvial_macros::dyn_async;
 use fluvial_raft::{Consistency, Failure, Leadership, ListRequest, Listing, Space, Store, StoreError, Watch};
 use jiff::Timestamp;
 
@@ -170,7 +170,7 @@ impl AuditedStore {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Store for AuditedStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         self.inner.get(key, consistency).await

@@ -10,10 +10,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_certs::tls::{ALPN_H2, ALPN_SPLICE};
 use fluvial_certs::{Identity, Reloadable, TrustDomain};
+use fluvial_macros::dyn_async;
 use fluvial_model::fleet::key_check::PeerAnswers;
 use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::manifest::BlockHash;
@@ -171,7 +171,7 @@ impl fmt::Debug for Dialler {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl PeerConnector for Dialler {
     async fn connect(&self, id: u64, address: &str) -> Result<Channel, ConnectError> {
         self.channel(id, address).map_err(|source| ConnectError {

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
+use fluvial_macros::dyn_async;
 use fluvial_model::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 
@@ -47,7 +47,7 @@ impl Overlay {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Store for Overlay {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         let written = self.writes().values.get(key).cloned();

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 #[cfg(feature = "etcd")]
 use fluvial_etcd::EtcdStore;
+use fluvial_macros::dyn_async;
 use fluvial_model::catalog::PROJECTION;
 use fluvial_model::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_raft::health::Failure;
@@ -241,7 +241,7 @@ async fn open_etcd(
     EtcdStore::open(config).await.map(HubStore::Etcd).map_err(|error| RunError::Etcd(Box::new(error)))
 }
 
-#[async_trait]
+#[dyn_async]
 impl Store for HubStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         self.store().get(key, consistency).await

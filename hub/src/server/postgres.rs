@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use fluvial_certs::listen::Peer;
 use fluvial_hub_sql::error::{Result, SqlError, state};
 use fluvial_hub_sql::postgres::{Authenticator, Server, User};
 use fluvial_hub_sql::query::{self, Query, ResultSet, StillVisible};
+use fluvial_macros::dyn_async;
 use fluvial_model::catalog::TABLES;
 use fluvial_model::causes::chain;
 use fluvial_model::memory::Account;
@@ -51,7 +51,7 @@ impl Backend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Authenticator for Backend {
     async fn log_in(&self, address: SocketAddr, token: SecretString) -> Result<Box<dyn User>> {
         if !self.rights.are_known() {
@@ -69,7 +69,7 @@ impl Authenticator for Backend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl User for TokenUser {
     fn name(&self) -> &str {
         self.caller.user_info().map_or("", |who| who.user)

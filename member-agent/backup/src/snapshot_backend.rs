@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Selection};
+use fluvial_macros::dyn_async;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::readonly::Source;
 use fluvial_transfer::backend::{Detail, Found, Tag};
@@ -158,7 +158,7 @@ fn tag_of(node: &Node) -> Tag {
     Tag(format!("{}-{time}-{mode:o}-{}-{}", node.meta.size, node.node_type, hasher.finalize().to_hex()))
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for SnapshotBackend {
     fn name(&self) -> &str {
         &self.inner.name

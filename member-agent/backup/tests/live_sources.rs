@@ -27,7 +27,7 @@ struct Hooked<H> {
     hook: H,
 }
 
-#[async_trait::async_trait]
+#[fluvial_macros::dyn_async]
 impl<H: Fn(&str, Option<u64>) -> Result<(), TransferError> + Send + Sync + 'static> Source for Hooked<H> {
     fn name(&self) -> &str {
         self.inner.name()

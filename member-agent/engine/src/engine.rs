@@ -10,10 +10,10 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, DatasetKey, NodeUsage};
 use fluvial_base::manifest::{ReadError, RelativePath, Root};
+use fluvial_macros::dyn_async;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::watch;
@@ -114,7 +114,7 @@ pub enum Contents {
 }
 
 /// A partially cached file that is fetched on demand.
-#[async_trait]
+#[dyn_async]
 pub trait Filling: Send + Sync {
     /// Waits until `length` bytes from `offset` are in the file. Concurrent requests share one fetch. Cancel-safe.
     ///
@@ -143,7 +143,7 @@ pub trait CheckedFile: Send + Sync {
 pub type DamageCounts = HashMap<String, u64>;
 
 /// A file that is read from its source.
-#[async_trait]
+#[dyn_async]
 pub trait UncachedFile: Send + Sync {
     /// Reads `length` bytes from `offset`, or fewer at the end of the file.
     ///
@@ -316,7 +316,7 @@ impl EngineError {
 }
 
 /// A cache of dataset versions. The `contract` suite specifies each method's behaviour.
-#[async_trait]
+#[dyn_async]
 pub trait Engine: Send + Sync + 'static {
     /// The engine's name in reports.
     fn name(&self) -> &'static str;

@@ -52,10 +52,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::cache::{CacheReport, NodeUsage};
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_macros::dyn_async;
 use fluvial_transfer::BlockStore;
 use quick_cache::sync::Cache;
 use tokio::sync::{Semaphore, watch};
@@ -228,7 +228,7 @@ impl NodeCache {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Engine for NodeCache {
     fn name(&self) -> &'static str {
         "nodecache"

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_engine::CachedFile;
+use fluvial_macros::dyn_async;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio_seqpacket::UnixSeqpacket;
@@ -407,7 +407,7 @@ impl Remote {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ReadAt for Arc<Remote> {
     async fn read_at(&self, offset: u64, length: u32) -> io::Result<Bytes> {
         let end = offset.saturating_add(u64::from(length.min(MAX_READ_BYTES))).min(self.size);
@@ -503,7 +503,7 @@ impl Drop for Lease {
 /// Provides file contents through the client. File sizes come from the manifest tree.
 pub struct RemoteFiles(pub Arc<Client>);
 
-#[async_trait]
+#[dyn_async]
 impl Files for RemoteFiles {
     fn is_connected(&self) -> bool {
         self.0.link.borrow().is_some()

@@ -7,16 +7,16 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_engine::CachedFile;
+use fluvial_macros::dyn_async;
 
 /// How long a call waits for an unavailable source before it fails.
 pub const SOURCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Where the contents of files come from.
-#[async_trait]
+#[dyn_async]
 pub trait Files: Send + Sync + 'static {
     /// Opens a version's file of `size` bytes.
     ///
@@ -40,7 +40,7 @@ pub trait Files: Send + Sync + 'static {
 }
 
 /// The agent's cache, as a writable mount of a bucket uses it.
-#[async_trait]
+#[dyn_async]
 pub trait ObjectCache: Send + Sync + 'static {
     /// Opens the file at a path of the dataset, if the cache can prove that it has the object with this size and tag.
     async fn open(&self, path: RelativePath, size: u64, tag: &str) -> Option<Arc<dyn ReadAt>>;
@@ -64,7 +64,7 @@ pub enum Contents {
 }
 
 /// Reads of a file that may have to be fetched.
-#[async_trait]
+#[dyn_async]
 pub trait ReadAt: Send + Sync {
     /// Reads `length` bytes from `offset`; fewer only at end of file.
     ///

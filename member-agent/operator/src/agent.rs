@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use async_trait::async_trait;
+use fluvial_macros::dyn_async;
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::protocol::desired::{CacheWork, WorkerNodes};
 use fluvial_model::protocol::report::{CacheReport, ClaimStates, Problem};
@@ -81,7 +81,7 @@ pub struct FluidStatus {
 }
 
 /// What the operator needs from the agent that runs it.
-#[async_trait]
+#[dyn_async]
 pub trait Agent: Send + Sync + 'static {
     /// Registers or updates a dataset on the hub. Returns its name there.
     async fn offer(&self, registration: &DatasetRegistration) -> Result<String, Refusal>;

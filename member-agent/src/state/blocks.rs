@@ -333,7 +333,7 @@ pub(crate) fn not_fetched(error: Error) -> TransferError {
     TransferError::Unreachable { op: "fetch a manifest from", backend: "the hub".to_owned(), why: chain(&error) }
 }
 
-#[async_trait::async_trait]
+#[fluvial_macros::dyn_async]
 impl BlockFetcher for Fetcher {
     async fn block(&self, hash: BlockHash) -> Result<(), TransferError> {
         fetch(&self.0, &self.1, hash).await.map(drop).map_err(not_fetched)

@@ -38,11 +38,11 @@ pub(crate) mod webhdfs;
 
 use std::any::Any;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 pub use fluvial_base::backends::{Capabilities, ContentTags};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use tokio::sync::mpsc;
 
 pub use self::attributes::{Attributes, HasMode};
@@ -59,7 +59,7 @@ use crate::access::location::Access;
 pub const LISTING_QUEUE: usize = 4096;
 
 /// A file tree that can be listed and read.
-#[async_trait]
+#[dyn_async]
 pub trait Reader: Send + Sync + 'static {
     /// A display name without secrets.
     fn name(&self) -> &str;
@@ -148,7 +148,7 @@ pub trait Reader: Send + Sync + 'static {
 }
 
 /// A file tree that can also be written.
-#[async_trait]
+#[dyn_async]
 pub trait StorageBackend: Reader {
     /// Sets a new directory's mode. If the backend records none, only the manifest has it.
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError>;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_transfer::backend::limited::Rate;
 use fluvial_transfer::backend::readonly::{ReadOnly, Source};
 use fluvial_transfer::backend::relay::{ChunkRequest, Chunks, Relay};
@@ -24,7 +24,7 @@ struct Counted {
     bytes: AtomicU64,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Relay for Counted {
     fn limit(&self, _: Rate) {}
 
@@ -37,7 +37,7 @@ impl Relay for Counted {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for Counted {
     fn name(&self) -> &str {
         self.backend.name()

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use etcd_client::{GetOptions, TxnResponse};
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
+use fluvial_macros::dyn_async;
 use fluvial_raft::health::Failure;
 use fluvial_raft::replica::{Replica, ReplicaError};
 use fluvial_raft::store::{check_key, check_txn};
@@ -266,7 +266,7 @@ impl EtcdStore {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Store for EtcdStore {
     async fn get(&self, key: &str, consistency: Consistency) -> Result<Option<KeyValue>, StoreError> {
         check_key(key)?;

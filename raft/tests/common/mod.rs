@@ -6,8 +6,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use fluvial_base::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_macros::dyn_async;
 use fluvial_model::catalog::PROJECTION;
 use fluvial_proto::services::GrpcServices;
 use fluvial_raft::{Config, ConnectError, PeerConnector, RaftStore, Store, StoreError, add_peer_service};
@@ -23,7 +23,7 @@ pub const LIMIT: Duration = Duration::from_secs(60);
 /// Plain TCP, for tests only.
 pub struct Plain;
 
-#[async_trait]
+#[dyn_async]
 impl PeerConnector for Plain {
     async fn connect(&self, id: u64, address: &str) -> Result<Channel, ConnectError> {
         let failed = |source| ConnectError { id, address: address.to_owned(), source };

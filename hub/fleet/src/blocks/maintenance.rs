@@ -193,9 +193,9 @@ async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -
 mod tests {
     use std::sync::Arc;
 
-    use async_trait::async_trait;
     use bytes::Bytes;
     use fluvial_hub_core::vault::{DataKey, Vault};
+    use fluvial_macros::dyn_async;
     use fluvial_model::store::{Event, KeyValue, Revision, Txn, TxnOutcome};
     use fluvial_raft::{Leadership, ListRequest, Listing, Store, Watch, WatchSource};
 
@@ -206,7 +206,7 @@ mod tests {
 
     struct Replay(Option<Arc<Event>>);
 
-    #[async_trait]
+    #[dyn_async]
     impl WatchSource for Replay {
         async fn next(&mut self) -> Result<Vec<Arc<Event>>, StoreError> {
             self.0.take().map(|event| vec![event]).ok_or_else(|| StoreError::unavailable("no more events"))
@@ -216,7 +216,7 @@ mod tests {
         }
     }
 
-    #[async_trait]
+    #[dyn_async]
     impl Store for OneChange {
         async fn get(&self, _: &str, _: Consistency) -> Result<Option<KeyValue>, StoreError> {
             Err(StoreError::unavailable("not asked"))

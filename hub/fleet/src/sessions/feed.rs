@@ -278,7 +278,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use async_trait::async_trait;
+    use fluvial_macros::dyn_async;
     use fluvial_model::kinds::SecretKeySelector;
     use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
     use fluvial_model::store::{Txn, TxnOutcome};
@@ -297,7 +297,7 @@ mod tests {
         removed: AtomicBool,
     }
 
-    #[async_trait]
+    #[dyn_async]
     impl Store for Moving {
         async fn get(&self, key: &str, _: Consistency) -> Result<Option<KeyValue>, StoreError> {
             let found = |value: &Vec<u8>, revision| KeyValue {

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use fluvial_base::memory::Account;
 use fluvial_base::table::Table;
+use fluvial_macros::dyn_async;
 use secrecy::SecretString;
 use tokio::sync::{Notify, Semaphore};
 
@@ -22,13 +22,13 @@ const INTROSPECTIONS: usize = 2;
 const TRANSLATIONS: usize = 2;
 
 /// Checks passwords.
-#[async_trait]
+#[dyn_async]
 pub trait Authenticator: Send + Sync {
     async fn log_in(&self, address: SocketAddr, token: SecretString) -> Result<Box<dyn User>>;
 }
 
 /// A user who has logged in.
-#[async_trait]
+#[dyn_async]
 pub trait User: Send + Sync {
     fn name(&self) -> &str;
 

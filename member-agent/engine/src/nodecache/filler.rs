@@ -6,7 +6,7 @@
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
-use async_trait::async_trait;
+use fluvial_macros::dyn_async;
 
 use super::orders::AccessOrders;
 use super::partial::Partial;
@@ -28,7 +28,7 @@ impl Filler {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Filling for Filler {
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
         let (partial, file) = (&self.partial, &self.partial.origin.file);

@@ -8,9 +8,9 @@
 //! taken on arrival; complete files have their checksums. The receiver verifies data as if it came
 //! from the source, and avoids a node that sent wrong bytes for a while.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, RelativePath, Root};
+use fluvial_macros::dyn_async;
 
 use super::config::PART_BYTES;
 
@@ -43,7 +43,7 @@ pub struct FromPeer {
 }
 
 /// The other nodes of the cluster.
-#[async_trait]
+#[dyn_async]
 pub trait Peers: Send + Sync + 'static {
     /// Whether the cluster has any other nodes.
     fn any(&self) -> bool;

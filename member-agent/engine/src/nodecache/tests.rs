@@ -187,7 +187,7 @@ struct CorruptPeer {
     distrusted: AtomicBool,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Peers for CorruptPeer {
     fn any(&self) -> bool {
         true
@@ -226,7 +226,7 @@ struct RecordingPeers {
     requests: Mutex<Vec<(u64, u64)>>,
 }
 
-#[async_trait]
+#[dyn_async]
 impl Peers for RecordingPeers {
     fn any(&self) -> bool {
         true

@@ -8,8 +8,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::origin::Origin;
@@ -148,7 +148,7 @@ impl Window {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl UncachedFile for Direct {
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError> {
         let length = length.min(self.inner.origin.file.bytes.saturating_sub(offset));

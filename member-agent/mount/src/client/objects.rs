@@ -7,9 +7,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::RelativePath;
+use fluvial_macros::dyn_async;
 
 use super::{Answer, Client, HandleId, Link};
 use crate::files::{ObjectCache, ReadAt, read_file};
@@ -26,7 +26,7 @@ struct CachedObject {
     is_complete: AtomicBool,
 }
 
-#[async_trait]
+#[dyn_async]
 impl ObjectCache for RemoteObjects {
     async fn open(&self, path: RelativePath, size: u64, tag: &str) -> Option<Arc<dyn ReadAt>> {
         let client = self.0.clone();
@@ -38,7 +38,7 @@ impl ObjectCache for RemoteObjects {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl ReadAt for CachedObject {
     async fn read_at(&self, offset: u64, length: u32) -> io::Result<Bytes> {
         if !self.is_complete.load(Ordering::Acquire) {

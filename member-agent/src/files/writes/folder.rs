@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::desired::FolderAccess;
@@ -203,7 +203,7 @@ impl Tree {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Target for Folder {
     async fn stat(&self, path: RelativePath) -> Result<Kind, Problem> {
         self.run(move |tree| match tree.kind(&path) {
@@ -286,7 +286,7 @@ impl Target for Folder {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Draft for Temporary {
     async fn append(&mut self, offset: u64, data: Bytes) -> Result<(), Problem> {
         /// The file is synced after every so many bytes, so that the commit does not have to wait for a whole large

@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
 use fluvial_model::manifest::{Entry, File, RelativePath};
 use fluvial_model::protocol::report::Problem;
@@ -117,7 +117,7 @@ impl Store {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Target for Store {
     async fn stat(&self, path: RelativePath) -> Result<Kind, Problem> {
         if let Some(found) = self.object(&path).await? {
@@ -214,7 +214,7 @@ impl Object {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Draft for Object {
     async fn append(&mut self, _offset: u64, mut data: Bytes) -> Result<(), Problem> {
         let part_bytes = self.uploader.part_size() as usize;

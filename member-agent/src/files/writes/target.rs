@@ -2,8 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_model::datasets::writes::{Kind, Listed, NewFile};
 use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::report::Problem;
@@ -13,7 +13,7 @@ use fluvial_transfer::backend::check_link;
 use crate::reconciler::report::WorkError;
 
 /// The methods are those of [`fluvial_model::datasets::writes::Call`].
-#[async_trait]
+#[dyn_async]
 pub(super) trait Target: Send + Sync {
     async fn stat(&self, path: RelativePath) -> Result<Kind, Problem>;
     async fn list(&self, path: RelativePath) -> Result<Vec<Listed>, Problem>;
@@ -25,7 +25,7 @@ pub(super) trait Target: Send + Sync {
 }
 
 /// A file that is being written, and is not visible to readers yet.
-#[async_trait]
+#[dyn_async]
 pub(super) trait Draft: Send {
     /// Appends at `offset`, which is the size so far.
     async fn append(&mut self, offset: u64, data: Bytes) -> Result<(), Problem>;

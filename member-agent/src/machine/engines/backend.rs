@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_model::manifest::{Entry, RelativePath};
 use fluvial_mount::device;
 use fluvial_transfer::backend::local::LocalBackend;
@@ -72,7 +72,7 @@ impl EngineBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for EngineBackend {
     fn name(&self) -> &str {
         NAME

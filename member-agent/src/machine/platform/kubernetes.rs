@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
+use fluvial_macros::dyn_async;
 use fluvial_model::causes::chain;
 use fluvial_model::engines::EngineWork;
 use fluvial_model::kinds::cluster::ControlPlane;
@@ -565,7 +565,7 @@ fn refusal(error: &blocks::Error) -> Refusal {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Agent for Kubernetes {
     async fn offer(&self, offer: &DatasetRegistration) -> Result<String, Refusal> {
         const OP: &str = "offer a dataset";

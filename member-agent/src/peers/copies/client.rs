@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use fluvial_certs::Identity;
+use fluvial_macros::dyn_async;
 use fluvial_model::causes::chain;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
 use fluvial_model::protocol::features;
@@ -55,7 +55,7 @@ impl CopyClient {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Cluster for CopyClient {
     fn nodes(&self) -> Vec<String> {
         self.nodes.names()

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_engine::{NodeCache, PART_BYTES, RANGE_BYTES, SharedRange};
+use fluvial_macros::dyn_async;
 use fluvial_model::caching::peer_cache::range_end;
 use fluvial_model::causes::chain;
 use fluvial_model::manifest::{Entry, File, ReadError, RelativePath, Root, lookup, walk};
@@ -94,7 +94,7 @@ fn found(path: RelativePath, entry: Entry, tag: &Tag) -> Found {
     Found { path, entry, tag: tag.clone() }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for NodesBackend {
     fn name(&self) -> &str {
         &self.name

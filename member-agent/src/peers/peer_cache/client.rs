@@ -5,11 +5,11 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_certs::Identity;
 use fluvial_certs::tls::ALPN_H2;
 use fluvial_engine::{FromPeer, Peers, SharedRange};
+use fluvial_macros::dyn_async;
 use fluvial_model::caching::peer_cache::{self, Node};
 use fluvial_operator::machines::UNTAINTED;
 use fluvial_proto::clients::ShareServiceClient;
@@ -202,7 +202,7 @@ impl Sharing {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Peers for Sharing {
     fn any(&self) -> bool {
         self.workers.has_others()

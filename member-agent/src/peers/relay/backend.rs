@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
+use fluvial_macros::dyn_async;
 use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
@@ -295,7 +295,7 @@ fn if_implemented<T>(result: Result<T, TransferError>) -> Result<Option<T>, Tran
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Owners for RelayBackend {
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
         const OP: &str = "read the owners in";
@@ -318,7 +318,7 @@ impl Owners for RelayBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Relay for RelayBackend {
     fn limit(&self, rate: Rate) {
         self.connections.limit(rate);
@@ -351,7 +351,7 @@ impl Relay for RelayBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for RelayBackend {
     fn name(&self) -> &str {
         &self.name

@@ -4,8 +4,8 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, File, RelativePath};
@@ -65,7 +65,7 @@ impl ClaimTarget {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Owners for ClaimTarget {
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
         self.pod.owners(paths).await
@@ -76,7 +76,7 @@ impl Owners for ClaimTarget {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl SetOwners for ClaimTarget {
     async fn set_owners(&self, changes: &[OwnerChange]) -> Result<Vec<Option<Tag>>, TransferError> {
         let root = RelativePath::root();
@@ -89,7 +89,7 @@ impl SetOwners for ClaimTarget {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for ClaimTarget {
     fn name(&self) -> &str {
         self.pod.name()
@@ -193,7 +193,7 @@ impl Reader for ClaimTarget {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl StorageBackend for ClaimTarget {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         match self.run(Call::SetDirectoryMode { mode }, path).await {

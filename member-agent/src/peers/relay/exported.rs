@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use fluvial_macros::dyn_async;
 use fluvial_model::backends::{Capabilities, ContentTags};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{Digest, Entry, RelativePath};
@@ -175,14 +175,14 @@ impl ExportedBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Owners for ExportedBackend {
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
         self.ask(|relay| async move { relay.owners(paths).await }).await
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for ExportedBackend {
     fn name(&self) -> &str {
         &self.name

@@ -1,8 +1,8 @@
 //! The calls that only object stores support: restoring from archives, storage classes, tags and bucket settings.
 
-use async_trait::async_trait;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::manifest::RelativePath;
+use fluvial_macros::dyn_async;
 
 use crate::TransferError;
 
@@ -18,7 +18,7 @@ pub enum Restore {
     ArchivedAgain,
 }
 
-#[async_trait]
+#[dyn_async]
 pub trait Bucket: Send + Sync {
     /// Asks the store to make an archived object readable, for `days` if restores are temporary there. Call it again to
     /// learn the state.

@@ -10,11 +10,11 @@ mod repository;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::hf::RepositoryPath;
 use fluvial_base::backends::{Capabilities, HF};
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use percent_encoding::percent_decode_str;
 use tokio::sync::mpsc;
 
@@ -140,7 +140,7 @@ impl HuggingFace {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for HuggingFace {
     fn name(&self) -> &str {
         self.repository.name()

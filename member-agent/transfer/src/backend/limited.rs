@@ -8,11 +8,11 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
@@ -105,7 +105,7 @@ impl Limited {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Limited {
     fn name(&self) -> &str {
         self.backend.name()

@@ -21,11 +21,11 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::{self, Capabilities};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use nix::libc::{ELOOP, ENOTDIR, PATH_MAX};
 use tokio::sync::mpsc;
 
@@ -236,7 +236,7 @@ impl LocalBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Owners for LocalBackend {
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError> {
         let inner = self.inner.clone();
@@ -252,7 +252,7 @@ impl Owners for LocalBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl SetOwners for LocalBackend {
     async fn set_owners(&self, changes: &[OwnerChange]) -> Result<Vec<Option<Tag>>, TransferError> {
         let inner = self.inner.clone();
@@ -270,7 +270,7 @@ impl SetOwners for LocalBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for LocalBackend {
     fn name(&self) -> &str {
         &self.inner.name
@@ -389,7 +389,7 @@ impl Reader for LocalBackend {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl StorageBackend for LocalBackend {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         self.run("set mode", path, move |inner, full| write::set_directory_mode(&inner.root, full, mode)).await

@@ -38,11 +38,11 @@ use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use tokio::sync::{OnceCell, mpsc};
 
 use self::client::Client;
@@ -190,7 +190,7 @@ impl Objects {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Objects {
     fn name(&self) -> &str {
         &self.client.name
@@ -352,7 +352,7 @@ impl Reader for Objects {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl StorageBackend for Objects {
     async fn written_as(&self, path: &RelativePath) -> Result<Option<File>, TransferError> {
         let object = self.object(path).await?;

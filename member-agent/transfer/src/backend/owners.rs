@@ -1,7 +1,7 @@
 //! The additional calls of a tree whose entries have numeric owners.
 
-use async_trait::async_trait;
 use fluvial_base::manifest::RelativePath;
+use fluvial_macros::dyn_async;
 use serde::{Deserialize, Serialize};
 
 use super::types::Tag;
@@ -33,7 +33,7 @@ pub struct OwnerChange {
 }
 
 /// A tree whose owners can be read.
-#[async_trait]
+#[dyn_async]
 pub trait Owners: Send + Sync {
     /// The ownership of each path; `None` for an entry that is gone or may not be looked up.
     async fn owners(&self, paths: &[RelativePath]) -> Result<Vec<Option<Ownership>>, TransferError>;
@@ -45,7 +45,7 @@ pub trait Owners: Send + Sync {
 }
 
 /// A tree whose owners can be changed.
-#[async_trait]
+#[dyn_async]
 pub trait SetOwners: Send + Sync {
     /// Gives entries their owners, modes and times, and checks that they have them. Returns the new tag of each entry,
     /// or `None` if somebody has changed or removed the entry, which is then left alone.

@@ -2,11 +2,11 @@
 
 use std::any::Any;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use tokio::sync::mpsc;
 
 use super::Reader;
@@ -21,7 +21,7 @@ use crate::access::location::Access;
 
 /// A tree that is only read. Its default methods describe plain files and would hide a wrapped backend's own, so a
 /// wrapper must implement [`Reader`] instead.
-#[async_trait]
+#[dyn_async]
 pub trait Source: Send + Sync + 'static {
     /// [`Reader::name`].
     fn name(&self) -> &str;
@@ -105,7 +105,7 @@ pub trait Source: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct ReadOnly<S>(pub S);
 
-#[async_trait]
+#[dyn_async]
 impl<S: Source> Reader for ReadOnly<S> {
     fn name(&self) -> &str {
         self.0.name()

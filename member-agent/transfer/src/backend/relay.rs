@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use async_trait::async_trait;
 use fluvial_base::manifest::{Digest, RelativePath};
+use fluvial_macros::dyn_async;
 
 use super::types::{Rate, Tag};
 use crate::TransferError;
 
 /// A source behind another agent. It gathers concurrent reads into batches, so it is fastest with many of them.
-#[async_trait]
+#[dyn_async]
 pub trait Relay: Send + Sync {
     /// Limits the bytes on the wire, for all sources of the operation together. Only the first call counts.
     fn limit(&self, rate: Rate);

@@ -21,11 +21,11 @@ use std::any::Any;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::{Capabilities, SFTP};
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use nix::libc::PATH_MAX;
 use tokio::sync::{OnceCell, mpsc};
@@ -197,7 +197,7 @@ impl Sftp {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Sftp {
     fn name(&self) -> &str {
         &self.tree.name
@@ -325,7 +325,7 @@ impl Reader for Sftp {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl StorageBackend for Sftp {
     fn part_limits(&self) -> PartLimits {
         PartLimits { smallest: 1024, most: u64::MAX, in_order: self.open_uploads().is_some() }

@@ -8,9 +8,9 @@
 //!
 //! OpenDAL is not used because it cannot list over HTTP, and accepts a whole file in response to a range request.
 
-use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use futures::{StreamExt, stream};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{self, HeaderMap};
@@ -337,7 +337,7 @@ fn range_of(headers: &HeaderMap) -> Option<(u64, u64)> {
     Some((range.split_once('-')?.0.parse().ok()?, size.parse().ok()?))
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for Web {
     fn name(&self) -> &str {
         &self.name

@@ -7,9 +7,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use futures::TryStreamExt;
 use opendal::{Metadata, Operator, services};
 use tokio::sync::mpsc;
@@ -167,7 +167,7 @@ fn to_found(path: RelativePath, metadata: &Metadata) -> Found {
     Found { path, entry: Entry::File(File { size, mtime_ns, mode: MODE, digest: None }), tag: tag_of(metadata) }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for WebHdfs {
     fn name(&self) -> &str {
         &self.dal.name

@@ -8,10 +8,10 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, File, ReadError, RelativePath, Root, lookup, walk};
+use fluvial_macros::dyn_async;
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, mpsc};
 
@@ -30,7 +30,7 @@ const ATTEMPTS: usize = 4;
 const HASH_STEP: u64 = 2 << 20;
 
 /// Brings manifest blocks into the block store.
-#[async_trait]
+#[dyn_async]
 pub trait BlockFetcher: Send + Sync + 'static {
     /// Fetches one block.
     async fn block(&self, hash: BlockHash) -> Result<(), TransferError>;
@@ -235,7 +235,7 @@ impl KeptVersion {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Source for KeptVersion {
     fn name(&self) -> &str {
         &self.name

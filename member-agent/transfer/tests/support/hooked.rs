@@ -5,10 +5,10 @@ use std::fs::File as FsFile;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use fluvial_transfer::backend::bucket::Bucket;
 use fluvial_transfer::backend::owners::Owners;
 use fluvial_transfer::backend::relay::Relay;
@@ -59,7 +59,7 @@ impl Hooked {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for Hooked {
     fn name(&self) -> &str {
         self.reader.name()
@@ -134,7 +134,7 @@ impl Reader for Hooked {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl StorageBackend for Hooked {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<()> {
         self.writer.set_directory_mode(path, mode).await

@@ -1,14 +1,14 @@
 //! Opens kept versions.
 
-use async_trait::async_trait;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, Root, walk};
+use fluvial_macros::dyn_async;
 use fluvial_transfer::backend::readonly::Source as _;
 use fluvial_transfer::kept::{BlockFetcher, KeptVersion};
 use fluvial_transfer::{BlockStore, Location, TransferError};
 
 struct AllLocal;
 
-#[async_trait]
+#[dyn_async]
 impl BlockFetcher for AllLocal {
     async fn block(&self, _: BlockHash) -> Result<(), TransferError> {
         Ok(())

@@ -13,12 +13,12 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::backends::Capabilities;
 use fluvial_base::file_report::ReportedFile;
 use fluvial_base::folder_access::FolderAccess;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_macros::dyn_async;
 use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
@@ -147,7 +147,7 @@ fn open_upload(directory: &Directory, upload: &str) -> io::Result<FsFile> {
     if found.is_file() && found.nlink() == 1 { Ok(out) } else { Err(ErrorKind::NotFound.into()) }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Reader for InPlace {
     fn name(&self) -> &str {
         self.tree.name()
@@ -266,7 +266,7 @@ impl Reader for InPlace {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl StorageBackend for InPlace {
     async fn set_directory_mode(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         self.run("set mode", path, move |root, path| Directory::open(root, path, false)?.set_mode(mode)).await

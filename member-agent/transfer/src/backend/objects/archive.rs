@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::manifest::RelativePath;
+use fluvial_macros::dyn_async;
 use http::Method;
 
 use super::Objects;
@@ -16,7 +16,7 @@ use crate::backend::bucket::{Bucket, Restore};
 /// The most listing pages on which old versions are counted.
 const COUNTED_PAGES: usize = 10;
 
-#[async_trait]
+#[dyn_async]
 impl Bucket for Objects {
     /// Checks the object's state first, because each restore request is billed.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
 use fluvial_base::backoff::Backoff;
+use fluvial_macros::dyn_async;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -223,7 +223,7 @@ impl Azure {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Service for Azure {
     fn client(&self) -> &Client {
         &self.client

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_macros::dyn_async;
 use http::Method;
 use serde::Deserialize;
 
@@ -99,7 +99,7 @@ impl Gcs {
     }
 }
 
-#[async_trait]
+#[dyn_async]
 impl Service for Gcs {
     fn client(&self) -> &Client {
         &self.client

@@ -9,9 +9,9 @@ pub(super) mod response;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_macros::dyn_async;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::OnceCell;
@@ -102,7 +102,7 @@ fn restore_request(archive: &str, tier: RestoreTier, days: u32) -> String {
     format!("<RestoreRequest{namespace}>{fields}</RestoreRequest>")
 }
 
-#[async_trait]
+#[dyn_async]
 impl Service for S3 {
     fn client(&self) -> &Client {
         &self.client

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use fluvial_base::archive::{BucketSettings, RestoreTier};
+use fluvial_macros::dyn_async;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::checksum::{Payload, Receipt};
@@ -20,7 +20,7 @@ pub(super) const CONCURRENCY: usize = 32;
 
 /// The requests of one kind of store. Keys include the prefix, and attributes include Fluvial's own metadata. The
 /// default methods suit a flat namespace with the [`multipart`] uploads of S3.
-#[async_trait]
+#[dyn_async]
 pub(super) trait Service: Send + Sync {
     fn client(&self) -> &Client;
 

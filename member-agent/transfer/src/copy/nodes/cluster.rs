@@ -1,6 +1,6 @@
 //! What a pass needs from its agent to use the other nodes.
 
-use async_trait::async_trait;
+use fluvial_macros::dyn_async;
 use futures::stream::BoxStream;
 use tokio::sync::mpsc;
 
@@ -10,7 +10,7 @@ use super::messages::{Order, Reply, Settings};
 pub type Replies = BoxStream<'static, Result<Reply, String>>;
 
 /// The nodes that may take part in one copy.
-#[async_trait]
+#[dyn_async]
 pub trait Cluster: Send + Sync + 'static {
     /// The names of the cluster's other nodes that are connected now.
     fn nodes(&self) -> Vec<String>;
