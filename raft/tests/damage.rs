@@ -123,7 +123,8 @@ async fn corruption_is_detected_or_harmless() {
     copy(&config.data_dir, &images[1]);
 
     let (mut noticed, mut harmless) = (0, 0);
-    let cases = number("FLUVIAL_CASES").unwrap_or(60);
+    let usual_cases = if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { 25 } else { 60 };
+    let cases = number("FLUVIAL_CASES").unwrap_or(usual_cases);
     for case in 0..cases {
         let image = &images[random.below(2)];
         let copied = dir.path().join(format!("case-{case}"));

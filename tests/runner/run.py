@@ -104,6 +104,8 @@ class Run:
         self.step(f"suite {suite.name}: {suite.about}", INSTALL, "build", *suite.components)
         bed = output_of(INSTALL, "--view", suite.name, "build", *suite.components)
         environment = {"FLUVIAL_BED": bed, "PATH": os.environ["PATH"].replace(os.environ["FLUVIAL_BED"], bed, 1)}
+        if suite.name == DEFAULT:
+            environment["FLUVIAL_FEW_CASES"] = "true"
         began = self.minute()
         first = self.nextest(suite.name, ["--filterset", suite.tests, *names], environment)
         self.results.minutes[suite.name] = self.minute() - began

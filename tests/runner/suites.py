@@ -19,15 +19,18 @@ class Suite:
     paths: list[str]
     minutes: float
     install_minutes: float
+    repeats: bool = False
+    """Whether it also runs the tests that an earlier suite has."""
 
 
 def parse(table: str) -> dict[str, Suite]:
-    """The suites by name. A test that several of them match belongs to the first."""
+    """The suites by name. A test that several of them match belongs to the first, and to those that repeat."""
     suites: dict[str, Suite] = {}
     earlier: list[str] = []
     for name, row in tomllib.loads(table).items():
         own = f"({' '.join(row.pop('tests').split())})"
-        suites[name] = Suite(name=name, tests=" - ".join([own, *earlier]), **row)
+        tests = own if row.get("repeats") else " - ".join([own, *earlier])
+        suites[name] = Suite(name=name, tests=tests, **row)
         earlier.append(own)
     return suites
 

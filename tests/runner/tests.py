@@ -53,6 +53,11 @@ class Table(unittest.TestCase):
         suites = parse(f"[one]\ntests = 'a | b'\n{rest}[two]\ntests = '''b\n  | c'''\n{rest}")
         self.assertEqual([suite.tests for suite in suites.values()], ["(a | b)", "(b | c) - (a | b)"])
 
+    def test_the_suite_of_properties_repeats_tests_of_the_short_run(self) -> None:
+        suites = load()
+        self.assertNotIn(suites[DEFAULT].tests, suites["properties"].tests)
+        self.assertIn(suites[DEFAULT].tests, suites["backends"].tests)
+
     def test_the_suites_of_the_latest_commits_come_first(self) -> None:
         with tempfile.TemporaryDirectory() as folder:
             git = ["git", "-C", folder, "-c", "user.name=test", "-c", "user.email=test@example.org"]

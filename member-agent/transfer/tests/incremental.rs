@@ -27,7 +27,7 @@ async fn rescan(blocks: &BlockStore, source: &Location, changes: Option<(Root, V
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass() {
-    for seed in seeds(3) {
+    for seed in seeds(1, 3) {
         eprintln!("FLUVIAL_SEED={seed}");
         let (bench, mut random) = (Bench::new(), StdRng::seed_from_u64(seed));
         let (context, root, mut source) = (bench.context(), bench.path("source"), local(&bench.path("source")));

@@ -161,7 +161,9 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
 }
 
 /// Consecutive seeds from `FLUVIAL_SEED`, or from a fresh one. The seed that a failure prints thus repeats it first.
-pub fn seeds(cases: u64) -> impl Iterator<Item = u64> {
+/// The short run takes `few` of them.
+pub fn seeds(few: u64, all: u64) -> impl Iterator<Item = u64> {
+    let cases = if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { few } else { all };
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
     let first: u64 = number("FLUVIAL_SEED").unwrap_or_else(rand::random);
     (0..number("FLUVIAL_CASES").unwrap_or(cases)).map(move |case| first.wrapping_add(case))
@@ -170,7 +172,7 @@ pub fn seeds(cases: u64) -> impl Iterator<Item = u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_follows_any_changes_through_kills() {
     let mut kills = 0;
-    for seed in seeds(6) {
+    for seed in seeds(2, 6) {
         kills += run(seed, |bench| local(&bench.path("mirror"))).await;
     }
     assert!(kills > 0);
@@ -179,7 +181,7 @@ async fn a_directory_follows_any_changes_through_kills() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_follows_any_changes_through_kills() {
     let (minio, mut kills) = (Minio::start(), 0);
-    for seed in seeds(3) {
+    for seed in seeds(2, 3) {
         kills += run(seed, |_| minio.location(&seed.to_string())).await;
     }
     assert!(kills > 0);

@@ -232,7 +232,7 @@ async fn every_key_is_copied_with_its_attributes_and_none_enters_the_version() {
 async fn random_changes_of_keys_reach_the_copy_in_full_and_in_notified_passes() {
     const KEYS: [&str; 14] =
         ["a", "a/", "a/b", "a/b/", "a/b/c", "a//b", "/a", "../a", "a/../a", "b/", "b/c/", "b/c/d", ".f", "still/"];
-    for seed in seeds(2) {
+    for seed in seeds(1, 2) {
         eprintln!("FLUVIAL_SEED={seed}");
         let buckets = Buckets::new();
         let mut random = StdRng::seed_from_u64(seed);

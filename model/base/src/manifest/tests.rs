@@ -157,8 +157,12 @@ fn a_patch_moves_the_boundaries_of_pages_and_indexes_as_a_build_does() {
     }
 }
 
+fn cases() -> u32 {
+    if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { 40 } else { 200 }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
     fn a_patched_tree_is_the_one_that_is_built_from_all_entries(a in any_tree(), b in any_tree()) {

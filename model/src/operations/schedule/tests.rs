@@ -94,7 +94,8 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     let mut dice = TestRng(17);
     let zones = ["", "Europe/Berlin", "America/New_York", "Asia/Kolkata", "Australia/Lord_Howe", "Pacific/Apia"];
     let mut all = 0;
-    for number in 0..1000 {
+    let schedules = if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { 100 } else { 1000 };
+    for number in 0..schedules {
         let (minute, hour) = (dice.roll(60), dice.roll(24));
         let schedule = match dice.roll(1000) {
             0 => "*/30 * * * *".to_owned(),
@@ -128,7 +129,7 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
         assert_eq!(played.reconcile(now, &[]), None, "{number}: {schedule}");
         assert_eq!(played.runs.len(), 10, "the most recent runs are kept");
     }
-    assert!(all > 30_000, "{all} runs");
+    assert!(all > 30 * schedules, "{all} runs");
 }
 
 // Promise: scheduling/concurrency-policy
