@@ -354,3 +354,25 @@ async fn hard_links_acls_and_extended_attributes_are_reported() {
         }
     }
 }
+
+// Promise: sync/linked-targets
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_with_a_hard_link_at_the_target_is_replaced_for_a_new_mode() {
+    let bench = Bench::new();
+    let (root, target, snapshot) = (bench.path("source"), bench.path("mirror"), bench.path("snapshot"));
+    fs::create_dir(&snapshot).unwrap();
+    for name in ["private", "same"] {
+        write(&root, name, name.as_bytes(), 0o644, TIME);
+    }
+    let first = run(&bench, mirror(&local(&root), &local(&target), None)).await;
+    for name in ["private", "same"] {
+        fs::hard_link(target.join(name), snapshot.join(name)).unwrap();
+    }
+    chmod(&root.join("private"), 0o600);
+
+    let second = run(&bench, mirror(&local(&root), &local(&target), Some(&first))).await;
+
+    assert_same(&root, &target);
+    assert_eq!(modes(&snapshot, "private same"), "644 644");
+    assert_eq!((second.changes.changed, target.join("same").metadata().unwrap().nlink()), (1, 2));
+}

@@ -130,7 +130,8 @@ async fn rename_and_adopt_keep_the_inode_and_spare_hard_links() {
 
     fs::hard_link(bench.path("mirror/d/b"), bench.path("outside")).unwrap();
     let tag = backend.stat(&b).await.unwrap().tag;
-    assert_eq!(backend.set_mode_and_time(&b, &tag, &file(1)).await.unwrap(), tag);
+    assert_eq!(backend.set_mode_and_time(&b, &tag, &other).await.unwrap(), tag);
+    assert!(matches!(backend.set_mode_and_time(&b, &tag, &file(1)).await, Err(TransferError::Denied { .. })));
     assert_eq!(mode(&bench.path("outside")), 0o644);
 }
 

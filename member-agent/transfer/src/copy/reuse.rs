@@ -415,7 +415,7 @@ impl Shared {
         } else {
             let kept = self.to_write(row, file, attributes, Some(there)).await?;
             match self.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
-                // The mode of another user's file cannot be changed, so the file is replaced instead.
+                // The file is another user's, or has a hard link elsewhere, so it is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
             }

@@ -170,12 +170,16 @@ fn is_changeable(found: &Metadata) -> bool {
     found.nlink() == 1 && (geteuid().is_root() || geteuid().as_raw() == found.uid())
 }
 
-/// Gives the version `tag` of `path` the mode and time of `file`, if possible. `None` if that version is not there.
+/// Gives the version `tag` of `path` the mode and time of `file`. `None` if that version is not there. A file that must not
+/// be changed in place is denied, so that the caller replaces it.
 pub(super) fn set_mode_and_time(root: &Path, path: &RelativePath, tag: &Tag, file: &File) -> io::Result<Option<Tag>> {
     let Some((_, _, opened)) = open_version(root, path, tag)? else { return Ok(None) };
     let found = opened.metadata()?;
-    if has_mode_and_time(&found, file) || !is_changeable(&found) {
+    if has_mode_and_time(&found, file) {
         return Ok(Some(tag.clone()));
+    }
+    if !is_changeable(&found) {
+        return Err(ErrorKind::PermissionDenied.into());
     }
     write::finish(&opened, file, true).map(Some)
 }
