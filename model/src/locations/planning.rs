@@ -257,7 +257,10 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
             }
             let storage = target::for_copy(inputs, dataset, home, &location, &mut plan)?;
             add_handover(dataset, home, &storage, &mut plan);
-            plan.resolved.storages.push((storage, String::new()));
+            // The Storage may hold other copies of the dataset, which the command must neither check nor repair.
+            let below = home.uri.strip_prefix(storage.spec.uri.trim_end_matches('/')).unwrap_or_default();
+            let path = Some(below.trim_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/");
+            plan.resolved.storages.push((storage, path.to_owned()));
         }
         None => add_named_storages(inputs, &mut plan)?,
     }

@@ -45,7 +45,7 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
     let totals = api.query("select is_equal, at_source, at_target from copy_accounts").unwrap();
     assert_eq!(totals, json!([{ "is_equal": 0, "at_source": 2, "at_target": 3 }]));
     assert_eq!(run(api, "dataset report odd", 0, "Unsupported socket").lines().count(), 1);
-    run(api, "verify odd", 0, "the last pass to one ended with 1 left out");
+    run(api, "verify odd", 0, "one/odd ended with 1 left out");
 
     let comparison = format!("verify {} {}", source.display(), mirror.display());
     run(api, &comparison, 1, "1 of the source's entries could not be compared");
@@ -64,4 +64,27 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
 
     UnixListener::bind(mirror.join("late")).unwrap();
     run(api, "cutover odd --undo", 0, "that no version holds were not counted (");
+}
+
+// Promise: inspections/one-location
+#[test]
+fn a_verdict_and_a_repair_concern_only_the_named_copy() {
+    let up = Up::start(1, &["a"]);
+    let (api, folder) = (&up.api, up.folder());
+    let at = folder.display();
+    fs::create_dir_all(folder.join("disk/monday")).unwrap();
+    fs::write(folder.join("disk/monday/theirs"), "theirs").unwrap();
+    fs::create_dir(folder.join("work")).unwrap();
+    fs::write(folder.join("work/file"), "first").unwrap();
+    run(api, &format!("sync {at}/work --to {at}/disk/monday"), 0, "except for 1 kept");
+    run(api, &format!("sync {at}/work --to {at}/disk/tuesday"), 0, "");
+    fs::write(folder.join("disk/monday/file"), "edited").unwrap();
+
+    let said = run(api, &format!("verify {at}/disk/tuesday --repair"), 0, "tuesday in disk is intact");
+
+    assert!(!said.contains("monday"), "{said}");
+    assert_eq!(fs::read_to_string(folder.join("disk/monday/file")).unwrap(), "edited");
+    run(api, &format!("verify {at}/work"), 1, "monday in disk is damaged");
+    let said = run(api, &format!("protect {at}/work --to {at}/disk/safe"), 0, "1 copy");
+    assert!(!said.contains("except"), "{said}");
 }

@@ -383,8 +383,13 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
             .as_ref()
             .filter(|report| report.left_out > 0)
             .map(|report| format!("; {}; see `fluvial dataset report {name}`", output::plain(&report.line())));
+        // A Storage may hold other copies of the dataset beside the rule's.
+        let is_at_path = |home: &&Home| {
+            let path = rule.spec.storages.paths.get(&home.storage).map_or("", |path| path.trim_matches('/'));
+            path.is_empty() || home.uri.ends_with(&format!("/{path}"))
+        };
         let homes = status.homes.iter().filter(|home| state.storages.contains(&home.storage));
-        let differences: String = homes.filter_map(reservation).collect();
+        let differences: String = homes.filter(is_at_path).filter_map(reservation).collect();
         return format!(
             "{name}: {copies} of version {}, in {}{differences}{}",
             status.version,
@@ -399,7 +404,7 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
 fn reservation(home: &Home) -> Option<String> {
     let account = home.account.as_ref().filter(|account| !account.counts.reservations().is_empty())?;
     // A rule makes no pass while its copy has the version, so the account may be old.
-    let matched = format!("at {:.0}, the copy in {} matched its source", account.time, home.storage);
+    let matched = format!("at {:.0}, the copy {} matched its source", account.time, home.uri);
     let verdict = account.counts.qualify(&matched);
     Some(format!("; {} (see the table copy_entries)", output::plain(&verdict)))
 }

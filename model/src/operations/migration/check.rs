@@ -3,7 +3,7 @@
 use super::context::{Inputs, Next, State, failure};
 use super::outage::name;
 use super::start::{self, Request};
-use super::{cheapest, preconditions, private_stores};
+use super::{cheapest, location, preconditions, private_stores};
 use crate::account::Account;
 use crate::copies::claims::{self, Hold};
 use crate::copies::{home_state, kept};
@@ -22,13 +22,18 @@ use crate::uri::Uri;
 pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> Next {
     let operation = state.inputs.operation;
     let path = operation.spec.to.storage.as_ref().map_or("", |to| to.path.trim_matches('/'));
+    let named_copy = named_copy(state, dataset);
     let is_chosen = |home: &&Home| {
         let is_in = state.storage().is_none_or(|storage| home.is_in(storage));
+        let is_named = match &named_copy {
+            Some(uri) => home.uri == *uri,
+            None => path.is_empty() || home.uri.ends_with(&format!("/{path}")),
+        };
         // A mirror that has become the dataset's source is expected to change, so it is skipped once the dataset has a
         // newer version.
         let has_moved_on = home.mirror && dataset.has_source_in(home) && state.known.root.as_ref() != Some(&home.root);
         is_in
-            && (path.is_empty() || home.uri.ends_with(&format!("/{path}")))
+            && is_named
             && home.state != HomeState::Removing
             && !has_moved_on
             && (!home.keeping.is_former_source || operation.target().is_some())
@@ -87,6 +92,14 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     }
 }
 
+/// The URI of the copy that lies exactly at the operation's path. If there is none, the path may be the end of a copy's URI.
+fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
+    let operation = state.inputs.operation;
+    operation.spec.to.storage.as_ref().filter(|to| !to.path.is_empty())?;
+    let uri = location::target_uri(operation, dataset, state.storage()?).ok()?.to_string();
+    state.known.homes.iter().any(|home| home.uri == uri).then_some(uri)
+}
+
 /// What the last pass could not put into a copy. A check compares the copy only with what that pass has recorded.
 fn describe_lack(home: &Home) -> Option<String> {
     let counts = home.account.as_ref()?.counts;
@@ -99,7 +112,7 @@ fn describe_lack(home: &Home) -> Option<String> {
     let lacks = Some(lacks.reservations()).filter(|lacks| !lacks.is_empty())?;
     Some(format!(
         "the last pass to {} ended with {}, which the table copy_entries lists",
-        home.storage,
+        home.uri,
         lacks.join(" and ")
     ))
 }
