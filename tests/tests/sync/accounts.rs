@@ -88,3 +88,21 @@ fn a_verdict_and_a_repair_concern_only_the_named_copy() {
     let said = run(api, &format!("protect {at}/work --to {at}/disk/safe"), 0, "1 copy");
     assert!(!said.contains("except"), "{said}");
 }
+
+// Promise: accounts/inherited-losses
+#[test]
+fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
+    let up = Up::start(1, &["a"]);
+    let (api, folder) = (&up.api, up.folder());
+    let at = folder.display();
+    fs::create_dir(folder.join("work")).unwrap();
+    fs::write(folder.join("work/file"), "linked").unwrap();
+    fs::hard_link(folder.join("work/file"), folder.join("work/link")).unwrap();
+
+    run(api, &format!("protect {at}/work --to {at}/one/work --to {at}/two/work"), 0, "2 copies");
+
+    let account = json!({ "is_equal": 0, "lost_attributes": 2 });
+    assert_eq!(api.query("select is_equal, lost_attributes from copy_accounts").unwrap(), json!([account, account]));
+    let rows = api.query("select storage, count(*) as n from copy_entries group by 1 order by 1").unwrap();
+    assert_eq!(rows, json!([{ "storage": "one", "n": 2 }, { "storage": "two", "n": 2 }]));
+}

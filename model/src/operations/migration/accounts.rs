@@ -1,6 +1,9 @@
 //! ③⑧ Keeps the account of a pass in the statuses of its operation and of its copy, and words verdicts from it.
 
+use std::collections::BTreeMap;
+
 use super::context::State;
+use crate::kinds::Home;
 use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
@@ -24,6 +27,9 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         // A pass that reads a bucket reports the keys that it leaves out there, and the scan has reported the same keys.
         account.leave_out(scan.left_out.saturating_sub(account.left_out));
     }
+    if let Some((account, result)) = account.as_mut().zip(result) {
+        account.lost_attributes += inherited_losses(state, work, result).values().sum::<u64>();
+    }
     state.status.account = account;
     keep_with_copy(state, work, report);
     state.remarks(is_from_copy)
@@ -38,10 +44,28 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
         time: state.inputs.now,
         rows_root: result.files.rows_root.clone(),
         source_rows_root: scan.map(|scan| scan.rows_root).unwrap_or_default(),
+        inherited_losses: inherited_losses(state, work, result),
     };
     if let Some(home) = state.home_of(work) {
         home.account = Some(Box::new(account));
     }
+}
+
+/// The attributes that the copy which a pass has read lacks already, and so cannot pass on.
+fn inherited_losses(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> BTreeMap<String, u64> {
+    let is_read = |home: &&Home| {
+        work.root.is_some()
+            && home.uri != work.target.uri.to_string()
+            && matches!(&work.sources[..], [only] if only.place(&home.cluster) == home.place())
+    };
+    let Some(origin) = state.known.homes.iter().find(is_read).and_then(|home| home.account.as_ref()) else {
+        return BTreeMap::new();
+    };
+    let mut losses = origin.inherited_losses.clone();
+    let own = origin.counts.lost_attributes.saturating_sub(losses.values().sum());
+    losses.insert(origin.rows_root.clone(), own);
+    losses.retain(|root, count| *count > 0 && *root != result.files.rows_root);
+    losses
 }
 
 /// A verdict such as "is up to date", with the reservations of the last pass's account.

@@ -25,9 +25,11 @@ pub(super) struct Entries {
 struct Report {
     copy: Arc<CopyName>,
     lines: Box<dyn Iterator<Item = Result<String, ReadError>>>,
-    /// The report is about the source, and may have rows of another copy besides the entries that are left out.
-    is_of_source: bool,
+    /// If the report is that of another pass: which of its rows concern this copy too.
+    concerns_copy: Option<Filter>,
 }
+
+type Filter = fn(FileReason) -> bool;
 
 #[derive(Deserialize)]
 struct Line {
@@ -58,7 +60,7 @@ impl Scan for Entries {
             let unreadable = |why: &dyn std::error::Error| unreadable(&self.reading, &report.copy, why);
             let line = line.map_err(|error| unreadable(&error))?;
             let Line { path, reason, message } = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
-            if !report.is_of_source || FileReason::named(&reason).is_some_and(FileReason::is_left_out) {
+            if report.concerns_copy.is_none_or(|filter| FileReason::named(&reason).is_some_and(filter)) {
                 return Ok(Some(EntryRow { copy: Arc::clone(&report.copy), path, reason, message }));
             }
         }
@@ -77,11 +79,15 @@ impl Entries {
                 storage: home.storage.clone(),
                 uri: home.uri.clone(),
             });
-            for (root, is_of_source) in [(&account.source_rows_root, true), (&account.rows_root, false)] {
+            let is_loss: Filter = |reason| reason == FileReason::MetadataDropped;
+            let is_left_out: Filter = FileReason::is_left_out;
+            let inherited = account.inherited_losses.keys().map(|root| (root, Some(is_loss)));
+            let own = [(&account.source_rows_root, Some(is_left_out)), (&account.rows_root, None)];
+            for (root, concerns_copy) in inherited.chain(own) {
                 let Ok(root) = root.parse::<Root>() else { continue };
                 let reading = Arc::clone(&self.reading);
                 let lines = Box::new(file_report::read(root, move |hash| reading.block(hash)));
-                reports.push(Report { copy: Arc::clone(&copy), lines, is_of_source });
+                reports.push(Report { copy: Arc::clone(&copy), lines, concerns_copy });
             }
         }
         Ok(reports)

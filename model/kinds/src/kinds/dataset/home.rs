@@ -109,6 +109,10 @@ pub struct CopyAccount {
     /// If the pass read another copy: the root of the report that names what the source has and both copies lack.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source_rows_root: String,
+    /// If the pass read another copy: the attributes that were lost on the way there, counted by the root of the report
+    /// that names them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub inherited_losses: BTreeMap<String, u64>,
 }
 
 impl Home {
