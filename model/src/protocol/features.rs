@@ -223,6 +223,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         samples: _,
         compared_versions: _,
         copies_while_listing: _,
+        takes_all_keys: _,
         without_lost: _,
     } = pass;
     let needs = [

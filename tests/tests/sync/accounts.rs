@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::net::UnixListener;
 
 use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::minio::Minio;
+use fluvial_tests::steps::s3_options;
 use serde_json::json;
 
 use super::{run, small_dataset};
@@ -105,4 +107,21 @@ fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
     assert_eq!(api.query("select is_equal, lost_attributes from copy_accounts").unwrap(), json!([account, account]));
     let rows = api.query("select storage, count(*) as n from copy_entries group by 1 order by 1").unwrap();
     assert_eq!(rows, json!([{ "storage": "one", "n": 2 }, { "storage": "two", "n": 2 }]));
+}
+
+// Promise: sync/keys-of-copies
+#[test]
+fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
+    let up = Up::start(1, &["a"]);
+    let (api, minio) = (&up.api, Minio::start());
+    ["old", "new"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
+    minio.put_object("old", "file", b"1");
+    minio.put_with("old/logs/", &[("x-amz-meta-team", "vision")], b"");
+    let protect = format!("protect s3://old {} --to {}/disk/old", s3_options(&minio).join(" "), up.folder().display());
+    run(api, &protect, 0, "1 copy");
+
+    run(api, &format!("{protect} --to s3://new/copy"), 0, "2 copies");
+
+    assert_eq!(minio.headers("new/copy/logs/", ["x-amz-meta-team"]), ["vision"]);
+    run(api, &format!("verify s3://new/copy {}", s3_options(&minio).join(" ")), 0, "1 of its keys");
 }

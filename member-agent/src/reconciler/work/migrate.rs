@@ -70,6 +70,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         keeps_locks,
         copies_while_listing,
         samples,
+        takes_all_keys,
         number: _,
         assigned: _,
         task: _,
@@ -94,6 +95,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     job.server_side = server_side;
     job.keeps_owners = keeps_owners;
     job.keeps_locks = keeps_locks;
+    job.takes_all_keys = takes_all_keys;
     job.copies_while_listing = copies_while_listing;
     job.sampler = samples.then_some(relay::encoded_size);
 }

@@ -99,6 +99,8 @@ pub struct CopyJob {
     pub source_root: Option<Root>,
     /// The source is a copy that keeps that version, but has moved on to another one.
     pub reads_earlier_version: bool,
+    /// The source is the original of that version and no copy, so none of its raw keys is somebody else's.
+    pub takes_all_keys: bool,
     /// The directory or prefix of the new copy.
     pub target: Location,
     /// Whether others may write into the target. Their files fail the copy, but are never removed.
@@ -167,6 +169,7 @@ impl CopyJob {
             sources,
             source_root: None,
             reads_earlier_version: false,
+            takes_all_keys: false,
             target,
             shares_target: false,
             streams: DEFAULT_STREAMS,

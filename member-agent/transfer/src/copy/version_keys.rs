@@ -2,7 +2,7 @@
 //!
 //! No version holds such keys. But a copy that is made from another copy, as a rule makes all but its first, must not lack
 //! them. So a key goes along with the version if Fluvial has copied it into that bucket, unless the bucket has moved on to
-//! a later version. Any other key is reported as left out.
+//! a later version. All keys go along if the bucket is the dataset's own source. Any other key is reported as left out.
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ async fn keep_or_leave_out(
         // The tag shows that the directory has a marker.
         version.put(&[Listed { tag: row.revision(Detail::Tags), ..directory }])?;
     }
-    if !run.job.reads_earlier_version && was_copied(run, source, row).await? {
+    if run.job.takes_all_keys || (!run.job.reads_earlier_version && was_copied(run, source, row).await?) {
         Ok(())
     } else if marked.is_some() && row.size() == 0 {
         // The step of the directory writes a plain marker, or reports this one.

@@ -369,6 +369,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         // Only the first pass of a cutover reads every file. The later passes just detect writers, and must finish
         // before the deadline.
         reads_source: state.action.reads_every_file() && state.status.passes.deadline.is_none(),
+        takes_all_keys: !reads_own_sources && !state.is_copy(&route.source) && !state.copies_other_version(),
         server_side: state.action.mirror().server_side && matches!(request.task, Task::Mirror { .. }),
         keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
         keeps_locks: state.action.mirror().keep_locks && matches!(request.task, Task::Mirror { .. }),

@@ -166,6 +166,9 @@ pub struct Pass {
     /// Read every file at both ends, whatever the journal has recorded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_source: bool,
+    /// The version is read from the dataset's own sources, so their odd keys go along with it. Older agents leave them out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_all_keys: bool,
     /// Let the store copy files by itself where checksums can prove the result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub server_side: bool,
