@@ -75,6 +75,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
     message.extend(homes.iter().filter_map(describe_lack).map(|lack| format!("; {lack}")));
+    message.extend(homes.iter().filter_map(describe_unchecked).map(|unchecked| format!("; {unchecked}")));
     let has = |result| copies.iter().any(|copy| copy.result == result);
     if has(CheckResult::Damaged) {
         message += &format!("; see `fluvial op report {}`", operation.metadata.name);
@@ -114,6 +115,17 @@ fn describe_lack(home: &Home) -> Option<String> {
         "the last pass to {} ended with {}, which the table copy_entries lists",
         home.uri,
         lacks.join(" and ")
+    ))
+}
+
+/// The keys that the last pass has put into a copy beside its version. A check reads only the version.
+fn describe_unchecked(home: &Home) -> Option<String> {
+    let counts = home.account.as_ref()?.counts;
+    let keys = (counts.equal + counts.copied).checked_sub(home.files).filter(|keys| *keys > 0)?;
+    Some(format!(
+        "{} was checked without {keys} of its keys, since no version holds markers or keys such as a//b: `fluvial verify` \
+         with source and copy compares them",
+        home.uri
     ))
 }
 
