@@ -353,8 +353,9 @@ impl Scanner<'_> {
                 let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
                 for mut row in page {
                     // An unreadable previous listing is ignored, which only costs more requests.
-                    let known = match &previous {
-                        Some(previous) if is_partial => previous.get(&row.path).ok().flatten(),
+                    let known = match (&previous, &copied) {
+                        (Some(previous), _) if is_partial => previous.get(&row.path).ok().flatten(),
+                        (None, Some(copied)) if !row.entry.is_directory() => copied.before_change(&row)?,
                         _ => known.as_mut().and_then(|known| known.seek(&row.path).ok()?),
                     };
                     let (detail, asks) = details[row.mount];

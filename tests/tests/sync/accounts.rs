@@ -125,3 +125,21 @@ fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
     assert_eq!(minio.headers("new/copy/logs/", ["x-amz-meta-team"]), ["vision"]);
     run(api, &format!("verify s3://new/copy {}", s3_options(&minio).join(" ")), 0, "1 of its keys");
 }
+
+// Promise: sync/abandoned-changes
+#[test]
+fn an_undo_notices_changes_that_no_version_shows() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    small_dataset(api, up.folder());
+    let copy = up.folder().join("one/d");
+    run(api, "cutover d --to one", 0, "source and copy are equal");
+    let time = copy.join("0").metadata().unwrap().modified().unwrap();
+    fs::write(copy.join("0"), "FILE 0").unwrap();
+    fs::File::open(copy.join("0")).unwrap().set_modified(time).unwrap();
+    run(api, "cutover d --undo", 1, "would abandon the changes");
+
+    std::os::unix::fs::symlink("/nowhere", copy.join("link")).unwrap();
+    run(api, "cutover d --undo", 1, "at least one entry was added that no version can hold");
+    run(api, "cutover d --undo --abandon-changes", 0, "could not be counted");
+}

@@ -37,7 +37,7 @@ use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
 /// The name of a mirror's job in the journal. All operations on that mirror share the job.
-fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
+pub(super) fn mirror_job(dataset: &DatasetKey, target: &Endpoint) -> String {
     format!("{}{} {}", mirror_jobs(dataset), target.uri, target.server())
 }
 

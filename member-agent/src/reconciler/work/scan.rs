@@ -47,7 +47,9 @@ impl ScanTasks {
         let changes = if mounts.len() == work.sources.len() { work.changes.clone() } else { None };
         let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
         let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
-        let copied = Some(Copied { journal: self.journal.clone(), jobs });
+        let writer = work.sources.first().map(|source| migrate::mirror_job(&work.dataset, source));
+        let writer = writer.filter(|writer| jobs.contains(writer));
+        let copied = Some(Copied { journal: self.journal.clone(), jobs, writer });
         let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
         let digests = if listing.is_some() { Box::pin(self.known_digests(work)).await } else { None };
         let history = ScanHistory { listing, current, changes, copied, generation: work.generation, digests };

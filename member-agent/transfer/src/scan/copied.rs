@@ -13,6 +13,8 @@ use crate::{Journal, TransferError};
 pub struct Copied {
     pub journal: Journal,
     pub jobs: Vec<String>,
+    /// The job that has written the source, if that is a copy to which a cutover has switched.
+    pub writer: Option<String>,
 }
 
 impl std::fmt::Debug for Copied {
@@ -36,6 +38,15 @@ impl Copied {
             }
         }
         Ok(verdict)
+    }
+
+    /// The file that the writer left at a row's path, if somebody has touched it since. It stands in for the row of an earlier
+    /// scan, so that the first scan after a cutover notices other contents of the same size and time.
+    pub(super) fn before_change(&self, row: &Listed) -> Result<Option<Listed>, TransferError> {
+        let Some(writer) = &self.writer else { return Ok(None) };
+        let done = self.journal.done_file(writer, &row.path)?;
+        let touched = done.filter(|done| tag_in(&done.target_tag) != tag_in(&row.tag));
+        Ok(touched.map(|done| Listed { entry: done.entry.without_digest(), tag: done.target_tag, ..row.clone() }))
     }
 
     /// If a job has recorded a listed object as a file, fills in the row's metadata and replaces its tag with its
@@ -73,7 +84,7 @@ mod tests {
         let source_tag = tag.revision(7);
         let done = DoneFile { path: path.clone(), entry: file(1, 0o755), source_tag, target_tag: tag.clone() };
         journal.record("job", &[Done::File(done)]).unwrap();
-        let copied = Copied { journal, jobs: vec!["other".into(), "job".into()] };
+        let copied = Copied { journal, jobs: vec!["other".into(), "job".into()], writer: None };
         let [mut same, mut replaced] = [listed(7), listed(8)];
         copied.describe(&mut same).unwrap();
         copied.describe(&mut replaced).unwrap();

@@ -4,6 +4,8 @@
 //! one that was cut over. If they differ, the undo needs `abandonChanges`, unless a sync has brought the old source to the
 //! current version.
 
+use fluvial_base::problem::SKIPPING_ADVICE;
+
 use super::context::{Next, State};
 use super::old_sources;
 use crate::copies::cutover::is_mirror;
@@ -62,12 +64,17 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return Next::Continue;
     };
     let source = &cutover.source.mount_point;
-    let unlisted = rescan::problem(&state.known, inputs.clusters).map(|why| {
+    let problem = rescan::problem(&state.known, inputs.clusters);
+    // Such a source is not lost. The entry that has stopped its scan is itself a change, and may hide others.
+    let has_odd_entry = problem.as_ref().is_some_and(|why| why.contains(SKIPPING_ADVICE));
+    let unlisted = problem.map(|why| {
         let time = rescan::version_time(&state.known);
         format!("; warning: changes in {source} since {time} could not be counted, because it cannot be listed ({why})")
     });
     state.status.passes.remark = unlisted.or_else(|| uncounted(state, source)).unwrap_or_default();
-    let Some(what) = describe(state, cutover, work, result) else { return Next::Continue };
+    let odd_entry = || format!("at least one entry was added that no version can hold{}", state.status.passes.remark);
+    let odd_entry = (has_odd_entry && !state.action.cutover().abandon_changes).then(odd_entry);
+    let Some(what) = odd_entry.or_else(|| describe(state, cutover, work, result)) else { return Next::Continue };
     if state.action.cutover().abandon_changes {
         state.status.passes.remark += &format!(
             "; the changes in {source} since the cutover were not copied back ({what}): the next sync there overwrites \
@@ -91,9 +98,9 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
 fn uncounted(state: &State<'_>, source: &str) -> Option<String> {
     let left_out = state.known.report.as_ref()?.unsupported()?;
     Some(format!(
-        "; warning: changes to the entries of {source} that no version holds were not counted ({}); `fluvial verify` with \
-         both locations compares them",
-        left_out.line()
+        "; warning: changes to the entries of {source} that no version holds were not counted ({} in all); `fluvial verify` \
+         with both locations compares them",
+        left_out.left_out
     ))
 }
 

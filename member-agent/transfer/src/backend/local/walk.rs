@@ -13,6 +13,7 @@ use std::path::Path;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::problem::SKIPPING_ADVICE;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::libc::ELOOP;
 use nix::unistd::{AccessFlags, faccessat, geteuid};
@@ -359,7 +360,7 @@ impl<'a> Walk<'a> {
             self.inner.skipped.record(path, why);
             return Ok(());
         }
-        let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
+        let why = format!("{why}; {SKIPPING_ADVICE}");
         Err(TransferError::BadEntry { backend: self.inner.name.clone(), name: shown.to_string(), why })
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::problem::SKIPPING_ADVICE;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -156,7 +157,7 @@ impl View {
             self.skipped.record(path, why);
             return Ok(());
         }
-        let why = format!("{why}; the option skip_unsupported=true leaves such entries out");
+        let why = format!("{why}; {SKIPPING_ADVICE}");
         Err(TransferError::BadEntry { backend: tree.name.clone(), name: path.escape_debug().to_string(), why })
     }
 }
