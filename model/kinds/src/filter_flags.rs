@@ -59,7 +59,8 @@ pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
     if flags.iter().any(|flag| flag.pattern().starts_with('!')) {
         return Ok(Translation { filter: as_lists(flags), warning: None });
     } else if !is_mixed {
-        return Ok(Translation { filter: as_lists(flags), warning: flags.iter().find_map(excludes_less) });
+        let warning = flags.iter().find_map(|flag| other_syntax(flag).or_else(|| excludes_less(flag)));
+        return Ok(Translation { filter: as_lists(flags), warning });
     }
     match flags.iter().position(Flag::excludes_all) {
         Some(0) => as_aws_cli(&flags[1..]),
@@ -76,11 +77,27 @@ pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
     }
 }
 
+/// A warning if a pattern has characters that mean something else in both rsync and the AWS CLI.
+fn other_syntax(flag: &Flag) -> Option<String> {
+    let pattern = flag.pattern();
+    let has_stars_in_name = |name: &str| name.trim_matches('*').contains("**");
+    let difference = if pattern.replace("\\{", "").contains('{') {
+        "braces list alternatives; write \\{ and \\} for the characters"
+    } else if pattern.ends_with(' ') && !pattern.ends_with("\\ ") {
+        "a final space is ignored; write a backslash before it"
+    } else if pattern.split('/').any(has_stars_in_name) {
+        "** inside a name matches no slash; write it between slashes, as in 'a/**/*.log'"
+    } else {
+        return None;
+    };
+    Some(format!("in {flag}, unlike in rsync and the AWS CLI, {difference}"))
+}
+
 /// A warning if an `--exclude` leaves out fewer files than in rsync, or than in the AWS CLI. Such a pattern has always
 /// been read as in a `.gitignore`, so it cannot be refused.
 fn excludes_less(flag: &Flag) -> Option<String> {
     let pattern = flag.pattern();
-    if flag.is_include() || !is_anchored(pattern) || pattern.starts_with(['/', '*']) {
+    if flag.is_include() || !is_anchored(pattern) || pattern.starts_with(['/', '*']) || pattern.starts_with("./") {
         return None;
     }
     let shown = crate::names::printable(pattern);
@@ -232,11 +249,14 @@ mod tests {
     #[test]
     fn an_exclusion_that_another_tool_reads_more_widely_gets_a_warning() {
         let warning = |pattern: &str| translate(&[Flag::Exclude(pattern.to_owned())]).unwrap().warning;
-        for clear in ["*.log", "cache", "cache/", "/cache/*", "**/cache/*", "*/cache/*"] {
+        for clear in ["*.log", "cache", "cache/", "/cache/*", "**/cache/*", "*/cache/*", "\\{a\\}", "a\\ "] {
             assert_eq!(warning(clear), None);
         }
         for pattern in ["cache/*", "logs/2.log", "a/**/*"] {
             assert!(warning(pattern).unwrap().ends_with(&format!("or '/{pattern}' for the top")));
+        }
+        for (pattern, difference) in [("{a,b}", "braces"), ("a ", "a final space"), ("a**log", "inside a name")] {
+            assert!(warning(pattern).unwrap().contains(difference), "{pattern}");
         }
         assert!(warning("a/*.log").unwrap().ends_with("only ** matches a slash"));
     }
