@@ -42,6 +42,7 @@ for day in monday tuesday; do
   fluvial sync ./db.sql --to "s3://archive/dumps/$day.sql"
 done
 fluvial sync ./db.sql --to s3://archive/dumps
+fluvial sync ./db.sql --to s3://archive/dumps/tuesday.sql --delete-foreign --max-delete 9 2>&1 | grep 'removes nothing beside its copy'
 test "$(fluvial ls s3://archive/dumps | xargs)" = 'db.sql monday.sql tuesday.sql'
 fluvial sync ./db.sql --to s3://archive/all.sql/
 test "$(fluvial ls s3://archive/all.sql/)" = db.sql

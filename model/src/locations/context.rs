@@ -87,8 +87,11 @@ impl<'a> Inputs<'a> {
 
     /// Whether the command only adds files to its targets, which other sources may then share.
     pub(super) fn only_adds(&self) -> bool {
-        let is_file = self.sources.first().and_then(Argument::location).is_some_and(|source| source.probed.is_file);
-        is_file || self.sync.is_some_and(|spec| spec.no_delete)
+        self.is_one_file() || self.sync.is_some_and(|spec| spec.no_delete)
+    }
+
+    pub(super) fn is_one_file(&self) -> bool {
+        self.sources.first().and_then(Argument::location).is_some_and(|source| source.probed.is_file)
     }
 
     /// A `fluvial` command in the caller's namespace, for advice.

@@ -90,6 +90,10 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
         return Err(why.to_owned().into());
     }
     let mut plan = Plan::default();
+    if inputs.is_one_file() && inputs.sync.is_some_and(|spec| spec.delete_foreign) {
+        let warning = "the source is one file, so --delete-foreign removes nothing beside its copy";
+        plan.warnings.push(warning.to_owned());
+    }
     for argument in inputs.sources {
         let dataset = match argument {
             Argument::Location(location) => source::resolve(inputs, location, &mut plan)?,
@@ -287,6 +291,8 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     }
     let spec = &mut operation.spec;
     spec.common.dry_run = inputs.request.dry_run;
+    // The copy of one file is the directory above it, whose other files are none of the command's business.
+    spec.delete_foreign &= !inputs.is_one_file();
     spec.from.dataset = Some(DatasetRef { name: dataset, ..DatasetRef::default() });
     spec.to.storages = storage_references(plan);
     spec.to.storage = if spec.to.storages.len() == 1 { spec.to.storages.pop() } else { None };

@@ -277,7 +277,10 @@ pub(super) fn ended(
     if result.changes.replaced_foreign + result.changes.taken_over > 0 && !remarks.contains("op report") {
         done += &format!("; see `fluvial op report {}`", state.inputs.operation.metadata.name);
     }
-    if result.account().foreign > 0 && location_sync::applies(state.inputs.operation) && !spec.delete_foreign {
+    // One file, or a source that only adds files, may share its target with the copies of other sources.
+    let may_share = spec.no_delete || result.account().source <= 1;
+    let is_advisable = location_sync::applies(state.inputs.operation) && !spec.delete_foreign && !may_share;
+    if result.account().foreign > 0 && is_advisable {
         remarks += "; --delete-foreign removes the files that the source lacks";
     }
     // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
