@@ -1278,6 +1278,17 @@ spec:
                         sourceRowsRoot:
                           description: 'If the pass read another copy: the root of the report that names what the source has and both copies lack.'
                           type: string
+                        inheritedLosses:
+                          description: |-
+                            If the pass read another copy: the attributes that were lost on the way there, counted by the root of the report
+                            that names them.
+                          type: object
+                          additionalProperties:
+                            type: integer
+                            format: int64
+                        isOutdated:
+                          description: A later pass has found changes, and stopped before it made them.
+                          type: boolean
                       x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
               untracked:

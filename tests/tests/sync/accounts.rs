@@ -37,8 +37,11 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
         json!([{ "is_equal": 1, "copied": 2 }])
     );
 
-    UnixListener::bind(source.join("socket")).unwrap();
     fs::remove_file(source.join("leaves")).unwrap();
+    run(api, "sync odd --to one --max-delete 0 --wait", 1, "TooManyDeletions");
+    assert_eq!(api.query("select is_equal from copy_accounts").unwrap(), json!([{ "is_equal": 0 }]));
+
+    UnixListener::bind(source.join("socket")).unwrap();
     fs::write(mirror.join("theirs"), "theirs").unwrap();
     let verdict = "is up to date, except for 1 left out, 1 kept at the target that left the source and 1 kept at";
     run(api, "sync odd --to one --no-delete --name second --wait", 0, verdict);

@@ -23,8 +23,9 @@ table! {
         storage: Text "The Storage that the copy is in." = &home.storage;
         uri: Text "Its location." = redacted(&home.uri);
         counted_at: Time "When the pass ended." = account.time;
-        is_equal: Integer "1 if the pass found no difference between the two ends, and the copy is still `Ready`."
-            = home.state == HomeState::Ready && account.counts.reservations().is_empty();
+        is_equal: Integer "1 if the pass found no difference between the two ends, no later pass has stopped at changes, and the \
+            copy is still `Ready`."
+            = home.state == HomeState::Ready && !account.is_outdated && account.counts.reservations().is_empty();
         at_source: Integer "The source's entries: `equal`, `copied`, `left_out` and `failed`." = account.counts.source;
         at_target: Integer "The target's entries: `equal`, `copied`, `outdated`, `excluded`, `foreign_entries` and \
             `retained`." = account.counts.target;

@@ -37,7 +37,13 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
 
 /// Stores the account that [`record`] has made in the catalog entry of the pass's copy, where it outlasts the operation.
 pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
-    let Some((counts, result)) = state.status.account.zip(report.result.as_ref()) else { return };
+    let Some(result) = report.result.as_ref() else { return };
+    let Some(counts) = state.status.account else {
+        if let Some(account) = state.home_of(work).and_then(|home| home.account.as_mut()) {
+            account.is_outdated |= !work.is_dry_run() && !result.changes.is_empty();
+        }
+        return;
+    };
     let scan = state.left_out_by_scan(work.root.is_some());
     let account = CopyAccount {
         counts,
@@ -45,6 +51,7 @@ pub(super) fn keep_with_copy(state: &mut State<'_>, work: &MigrateWork, report: 
         rows_root: result.files.rows_root.clone(),
         source_rows_root: scan.map(|scan| scan.rows_root).unwrap_or_default(),
         inherited_losses: inherited_losses(state, work, result),
+        is_outdated: false,
     };
     if let Some(home) = state.home_of(work) {
         home.account = Some(Box::new(account));

@@ -113,6 +113,9 @@ pub struct CopyAccount {
     /// that names them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub inherited_losses: BTreeMap<String, u64>,
+    /// A later pass has found changes, and stopped before it made them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
 }
 
 impl Home {
