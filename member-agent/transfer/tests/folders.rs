@@ -13,7 +13,7 @@ use fluvial_base::transfer::{Limit, MirrorRules};
 use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::backend::local::temporary_name;
 use fluvial_transfer::copy::{Mode, copy_between};
-use fluvial_transfer::{CopyJob, CopyReport, Location, SourceMount, copy};
+use fluvial_transfer::{CopyJob, CopyReport, Location, SourceMount, Verify, copy};
 
 use crate::contract::{file, path};
 use crate::support::hooked::Hooked;
@@ -375,4 +375,20 @@ async fn a_file_with_a_hard_link_at_the_target_is_replaced_for_a_new_mode() {
     assert_same(&root, &target);
     assert_eq!(modes(&snapshot, "private same"), "644 644");
     assert_eq!((second.changes.changed, target.join("same").metadata().unwrap().nlink()), (1, 2));
+}
+
+// Promise: sync/repair
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pass_that_reads_back_mends_a_link_that_has_become_an_object() {
+    let (bench, minio) = (Bench::new(), Minio::start());
+    let (root, target) = (bench.path("source"), minio.location("copy"));
+    write(&root, "1", b"file", 0o644, TIME);
+    symlink("1", root.join("link")).unwrap();
+    let first = run(&bench, mirror(&local(&root), &target, None)).await;
+    minio.put("copy/link", b"1").await;
+
+    run(&bench, CopyJob { verify: Verify::ReadBack, ..mirror(&local(&root), &target, Some(&first)) }).await;
+
+    run(&bench, mirror(&target, &local(&bench.path("back")), None)).await;
+    assert_same(&root, &bench.path("back"));
 }

@@ -305,8 +305,9 @@ impl Planner<'_> {
         let looks_whole = (shared.job.mode, shared.job.verify) == (Mode::Check, Verify::Checksum)
             && same_size.is_some()
             && previous.as_ref().is_none_or(is_intact);
-        let is_file = done.as_ref().is_some_and(|done| matches!(done.entry, Entry::File(_)));
-        if looks_whole || (is_copied && !(shared.job.rereads() && is_file)) {
+        // In a bucket, only its metadata tells a link from a file with the same bytes, and so with the same tag.
+        let may_differ_unseen = matches!(row.entry, Entry::File(_)) || shared.target.keeps_attributes();
+        if looks_whole || (is_copied && !(shared.job.rereads() && may_differ_unseen)) {
             self.changes.unchanged += 1;
             shared.tally().unchanged += 1;
             shared.meter.reused(1, row.entry.totals().bytes);
