@@ -392,3 +392,19 @@ async fn a_pass_that_reads_back_mends_a_link_that_has_become_an_object() {
     run(&bench, mirror(&target, &local(&bench.path("back")), None)).await;
     assert_same(&root, &bench.path("back"));
 }
+
+// Promise: sync/owners-in-buckets
+#[tokio::test(flavor = "multi_thread")]
+async fn the_owners_of_an_inner_copy_are_reported_at_the_source_and_stay_at_the_target() {
+    let (bench, minio) = (Bench::new(), Minio::start());
+    for key in ["old/homes/file", "old/homes/.fluvial-owners", "new/theirs/.fluvial-owners"] {
+        minio.put(key, b"1").await;
+    }
+
+    let report = run(&bench, exact(&minio.location("old"), &minio.location("new"), Some(9))).await;
+
+    let paths: Vec<String> = rows(&bench, &report).into_iter().map(|row| row.path).collect();
+    assert_eq!(paths, ["homes/.fluvial-owners", "theirs/.fluvial-owners"]);
+    let account = report.account.unwrap();
+    assert!(account.adds_up() && (account.left_out, account.foreign, account.removed) == (1, 1, 0), "{account:?}");
+}

@@ -141,6 +141,11 @@ pub(crate) fn owners_table() -> RelativePath {
     RelativePath::parse(OWNERS_TABLE).expect("the constant is a valid name")
 }
 
+/// Whether a key below a prefix is the table of owners of another copy, which lies inside that prefix.
+pub(super) fn is_inner_owners_table(key: &str) -> bool {
+    key.rsplit_once('/').is_some_and(|(_, name)| name == OWNERS_TABLE)
+}
+
 /// Whether a key is that of a probe, of a table of owners or of a file that is being written through a mount. Listings
 /// leave these out.
 pub(super) fn is_hidden(key: &str) -> bool {

@@ -19,7 +19,9 @@ use crate::TransferError;
 use crate::backend::Reader as _;
 use crate::backend::http::{DOT_SEGMENT, has_dot_segment};
 use crate::backend::key_ranges::{self, KeyRange, QUEUED_PAGES, forward};
-use crate::backend::types::{DEFAULT_MODE, Detail, Found, Tag, if_present, is_hidden, listed_file};
+use crate::backend::types::{
+    DEFAULT_MODE, Detail, Found, Tag, if_present, is_hidden, is_inner_owners_table, listed_file,
+};
 
 /// The page size for finding out whether there is any object.
 const SHORT_PAGE: usize = 16;
@@ -172,7 +174,13 @@ impl Objects {
         let has_modes = self.dialect.has_directory_modes;
         let name = if has_modes { below.strip_suffix('/').unwrap_or(below) } else { below.trim_end_matches('/') };
         let is_root = if has_modes { below.is_empty() } else { name.is_empty() };
-        if is_root || is_hidden(below) || self.selector.skips_key(below) {
+        if is_root || self.selector.skips_key(below) {
+            return Ok(None);
+        }
+        if is_inner_owners_table(below) {
+            self.skipped.record(below, "it holds the owners of a copy: sync that prefix with --keep-owners");
+        }
+        if is_hidden(below) {
             return Ok(None);
         }
         let path = RelativePath::parse(name).map_err(|error| error.to_string());
