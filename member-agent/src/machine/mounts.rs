@@ -278,6 +278,14 @@ impl Mounts {
         self.entries().get(id)?.slot.shown()
     }
 
+    /// Why a job's mount could not read a file, if that has happened. The last name of its `directory` is unique, and is
+    /// the same in the resolved path.
+    pub(crate) fn why_unreadable(&self, directory: &Path) -> Option<String> {
+        let entries = self.entries();
+        let entry = entries.values().find(|entry| entry.slot.directory.file_name() == directory.file_name())?;
+        Some(entry.slot.state().borrow().unreadable.clone()).filter(|why| !why.is_empty())
+    }
+
     /// The versions that mounts may still read.
     pub(crate) fn roots(&self) -> Vec<Root> {
         self.entries().values().flat_map(|entry| entry.slot.recent_roots()).collect()

@@ -148,6 +148,10 @@ pub struct ProcessReport {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub result: String,
     pub problem: Option<Problem>,
+    /// For a process on a host that has ended: why its mounts could not read a file, by their directories. The mounts
+    /// report that too, but the hub may learn it only after this report.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unreadable: BTreeMap<String, String>,
 }
 
 /// The limit of a container's termination message in Kubernetes.

@@ -193,7 +193,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
         message.extend(warnings.iter().flat_map(|warning| ["; warning: ", warning]));
         if status.success() {
             let result = result(folder)?;
-            return Ok(Some(ProcessReport { phase: ProcessPhase::Done, message, result, problem: None }));
+            return Ok(Some(ProcessReport { phase: ProcessPhase::Done, message, result, ..ProcessReport::default() }));
         }
         if started > orders.retries {
             return Ok(Some(failed(Reason::ExitCode, message)));

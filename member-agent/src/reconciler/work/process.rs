@@ -1,5 +1,7 @@
 //! ⑤ Jobs: polled until they finish, on this host or in the Kubernetes cluster.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use fluvial_model::protocol::desired::ProcessWork;
@@ -25,7 +27,7 @@ impl JobTasks {
                 || reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
             let now = self.reconcile_process(work, has_started, since.elapsed()).await?;
             if !matches!(now.phase, ProcessPhase::Waiting | ProcessPhase::Running) {
-                return Ok(Report::Process(now));
+                return Ok(Report::Process(ProcessReport { unreadable: self.unreadable_mounts(work), ..now }));
             }
             if reported.as_ref() != Some(&now) {
                 self.core.publish(id, generation, Report::Process(now.clone())).await?;
@@ -33,6 +35,13 @@ impl JobTasks {
             }
             tokio::time::sleep(pause).await;
         }
+    }
+
+    fn unreadable_mounts(&self, work: &ProcessWork) -> BTreeMap<String, String> {
+        let directories = std::iter::once(&work.directory).chain(work.others.iter().map(|other| &other.directory));
+        let with_cause =
+            |directory: &String| Some((directory.clone(), self.mounts.why_unreadable(Path::new(directory))?));
+        directories.filter(|directory| !directory.is_empty()).filter_map(with_cause).collect()
     }
 
     /// The job's latest report, which may predate an agent restart.

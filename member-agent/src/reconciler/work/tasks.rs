@@ -117,6 +117,7 @@ pub(crate) struct JobTasks {
     pub(super) core: Arc<Core>,
     /// Jobs on this machine.
     pub(super) processes: Processes,
+    pub(super) mounts: Mounts,
 }
 
 /// An inventory of a Storage that waits for the hub's next request. Dropping it ends its task.
@@ -217,10 +218,10 @@ impl Dispatcher {
             watches: WatchTasks { core: core.clone(), poll_permits: Turns::new(POLLS) },
             caches,
             engines: EngineTasks { core: core.clone(), workers },
-            mounts: MountTasks { core: core.clone(), mounts },
+            mounts: MountTasks { core: core.clone(), mounts: mounts.clone() },
             backups: BackupTasks { core: core.clone(), copies: copies.clone() },
             copies,
-            jobs: JobTasks { core: core.clone(), processes },
+            jobs: JobTasks { core: core.clone(), processes, mounts },
             core,
         }
     }

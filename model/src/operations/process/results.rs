@@ -111,7 +111,9 @@ pub fn version_change(VersionId { dataset, version: start, .. }: &VersionId, cur
 /// version.
 fn unreadable_input(inputs: &Inputs<'_>) -> Option<(Reason, String)> {
     inputs.mounts.iter().find_map(|mount| {
-        let why = &mount.status.as_ref().filter(|status| !status.unreadable.is_empty())?.unreadable;
+        let status = mount.status.as_ref().filter(|status| status.version.is_some())?;
+        let at_exit = inputs.report.and_then(|report| report.unreadable.get(&mount.spec.directory));
+        let why = Some(&status.unreadable).filter(|why| !why.is_empty()).or(at_exit)?;
         let (name, version) = (&mount.spec.dataset, &mount.spec.version);
         Some((Reason::DatasetChanged, format!("it could not read version {version} of dataset {name}: {why}")))
     })

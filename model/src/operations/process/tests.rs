@@ -314,3 +314,21 @@ fn a_job_fails_if_its_results_cannot_be_listed() {
     let (phase, reason, _) = process.step();
     assert_eq!((phase, reason.as_str()), (OperationPhase::Failed, "ResultsNotListed"));
 }
+
+// Promise: processes/one-version
+#[test]
+fn a_failed_read_fails_the_job_even_if_its_mount_has_not_reported_it_yet() {
+    let mut played = Fixture::new(json!({}));
+    played.step();
+    played.step();
+    played.mounted(DatasetMountPhase::Mounted);
+    played.step();
+    let mount = played.mount.as_mut().unwrap();
+    mount.status.as_mut().unwrap().version = Some(1);
+    let unreadable = [(mount.spec.directory.clone(), "b has changed".to_owned())].into();
+    played.report = Some(ProcessReport { phase: ProcessPhase::Done, unreadable, ..ProcessReport::default() });
+
+    let (phase, _, message) = played.step();
+
+    assert!(phase == OperationPhase::Failed && message.contains("b has changed"), "{message}");
+}

@@ -79,7 +79,7 @@ impl Kubernetes {
             OperationPhase::Cancelled => ProcessPhase::Stopped,
         };
         let failed = (phase == ProcessPhase::Failed).then(|| problem(status.reason, status.message.clone(), false));
-        Ok(ProcessReport { phase, message: status.message, result, problem: failed })
+        Ok(ProcessReport { phase, message: status.message, result, problem: failed, ..ProcessReport::default() })
     }
 
     /// Pauses a job, if it has started.
