@@ -408,3 +408,27 @@ async fn the_owners_of_an_inner_copy_are_reported_at_the_source_and_stay_at_the_
     let account = report.account.unwrap();
     assert!(account.adds_up() && (account.left_out, account.foreign, account.removed) == (1, 1, 0), "{account:?}");
 }
+
+// Promise: sync/foreign-files
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edited_object_is_not_hidden_by_a_file_with_the_name_of_its_directory() {
+    let (bench, minio) = (Bench::new(), Minio::start());
+    let (root, target) = (bench.path("source"), minio.location("copy"));
+    for name in ["docs/edited", "stays", "too"] {
+        write(&root, name, b"ours", 0o644, TIME);
+    }
+    let first = run(&bench, mirror(&local(&root), &target, None)).await;
+    minio.put("copy/docs/edited", b"edit").await;
+    fs::remove_dir_all(root.join("docs")).unwrap();
+    write(&root, "docs", b"a file now", 0o644, TIME);
+
+    let second = run(&bench, mirror(&local(&root), &target, Some(&first))).await;
+
+    assert!(
+        !second.is_complete() && second.files.line().contains("somebody has changed it"),
+        "{}",
+        second.files.line()
+    );
+    run(&bench, mirror(&target, &local(&bench.path("back")), None)).await;
+    assert_eq!(fs::read(bench.path("back/docs/edited")).unwrap(), b"edit");
+}
