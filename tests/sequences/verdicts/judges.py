@@ -42,7 +42,7 @@ FILTERS = {
     "no-cache": Filter(("--exclude=cache",)),
     "anchored": Filter(("--exclude=/docs/2026",)),
     "exception": Filter(("--exclude=*.log", "--exclude=!keep.log"), LOGS_BUT_ONE),
-    "pictures": Filter(("--include=*.jpg",), PICTURES),
+    "pictures": Filter(("--include=*.jpg",), ("--include=**.jpg/**", *PICTURES)),
     "pictures-as-in-rsync": Filter(PICTURES, is_ambiguous=True),
     "pictures-as-in-aws": Filter(("--exclude=*", "--include=*.jpg"), PICTURES, is_ambiguous=True),
     "exception-as-in-rsync": Filter(LOGS_BUT_ONE, is_ambiguous=True),

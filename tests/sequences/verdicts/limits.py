@@ -7,6 +7,7 @@ from .judges import Comparison, Difference
 from .places import Entry, is_text
 
 DIRECTORY_TYPE = "application/x-directory"
+HADOOP_MARKER = "Hadoop's marker becomes a directory"
 
 
 @dataclass(frozen=True)
@@ -55,7 +56,7 @@ LIMITS: dict[str, Callable[[Case], bool]] = {
     "time of an object that was taken over": lambda case: case.differs_in("time") and case.is_taken_over,
     "only the tags have changed": lambda case: case.difference.detail.startswith("tag:") and case.is_retagged,
     # docs/semantics/sync.md, "Keys between buckets"
-    "Hadoop's marker becomes a directory": lambda case: case.differs_in("missing") and case.is_marker_by_type(),
+    HADOOP_MARKER: lambda case: case.differs_in("missing") and case.is_marker_by_type(),
     # docs/semantics/migrations.md, "source-changed"
     "written during the pass": lambda case: case.differs_in("missing") and case.is_racing,
 }

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from ..world import ViolationError
 from .judges import Comparison, Difference
-from .limits import Case, is_verified, limit_of, survives_a_mirror
+from .limits import HADOOP_MARKER, Case, is_verified, limit_of, survives_a_mirror
 from .pair import SECRET, Options, Outcome, Pair, Row
 from .places import Entries, clashes, fits_a_folder, is_text, parents
 
@@ -122,7 +122,8 @@ class Pass:
             equal = {path: target[path] for path in self.wanted.keys() & target.keys() - lacking}
             pair.foreign = {path: entry for path, entry in pair.foreign.items() if path not in equal}
             pair.extra = {difference.path for difference in self.of_kind("extra")}
-            pair.retagged &= {one.path for one in self.now.differences} | self.now.source.keys() - self.now.selected
+            unsettled = {one.path for one in self.now.differences} | {row.path for row in self.outcome.rows}
+            pair.retagged &= unsettled | self.now.source.keys() - self.now.selected
             pair.tally.add("differences in a report", *(difference.kind for difference in self.differences))
             pair.tally.add("documented limits", *(limit for limit in self.limits.values() if limit))
             verified = {path: entry for path, entry in equal.items() if is_verified(path, self.now)}
@@ -166,6 +167,9 @@ class Pass:
             # The attributes of an object that was taken over are reported without being compared.
             if copy and self.pair.foreign_stamps.get(row.path) == (copy.stamp, copy.body):
                 return True
+            # No listing shows that the source has lost the tags which the target has refused.
+            if row.reason == "MetadataDropped" and row.path in self.pair.retagged:
+                return True
             if row.reason in ("MetadataDropped", "Unsupported"):
                 # A directory that could not be entered is reported even if the filter selects nothing in it.
                 absent = self.now.source.keys() - self.now.target.keys() if row.reason == "Unsupported" else set()
@@ -185,14 +189,21 @@ class Pass:
         def total(*classes: str) -> int:
             return sum(account.get(name, 0) for name in classes)
 
+        # A marker that has become a directory is no entry.
         source = set(self.now.counted(self.wanted))
+        source -= {difference.path for difference, limit in self.limits.items() if limit == HADOOP_MARKER}
         lacking = {difference.path for difference in self.of_kind("missing", "contents")} & source
+        # What lies in a directory that could not be made has failed, even if the target has it from an earlier pass.
+        lacking |= {row.path for row in self.outcome.rows if row.reason == "Refused"} & source
         # A directory that could not be read or made is one entry. It stands for those in it that have no row.
         named = {row.path.removesuffix("/") for row in self.outcome.rows if row.reason in NOT_COPIED}
         directories = {path for entry in self.now.source for path in parents(f"{entry}.")} - source
         directories = {path for path in directories if as_reported(path[:-1]) in named and path[:-1] not in source}
         unnamed = {path for path in lacking if as_reported(path).removesuffix("/") not in named}
         inside = {path for path in unnamed if path.startswith(tuple(directories))}
+        # Between buckets, the marker of such a directory is an entry beside it.
+        refused = {f"{row.path}/" for row in self.outcome.rows if row.reason == "Refused"}
+        directories |= {f"{path}." for path in refused & source if path[:-1] not in source}
         source = source - inside | directories
         lacking = lacking - inside | directories
         expected = {
@@ -216,8 +227,7 @@ class Pass:
         below = [other for other in self.now.source if other != path and other.startswith(path)]
         if path.endswith("/") and below and not self.now.to_folder and all(map(self._may_lack, below)):
             return True
-        # Something is in the way that the pass may not remove. Between buckets, `a` is not in the way of `a/b`.
-        is_tree = self.now.from_folder or pair.target.store != "plain"
+        # Something is in the way that the pass may not remove (docs/semantics/sync.md, "foreign-files").
         removes_all = self.options.has("--delete-foreign") and not self.options.has("--no-delete")
         staying = {
             other: entry
@@ -226,7 +236,7 @@ class Pass:
             or self.options.has("--no-delete")
             or (other in pair.foreign and (not removes_all or survives_a_mirror(other, entry)))
         }
-        return is_tree and clashes(path, staying)
+        return clashes(path, staying)
 
     def _check_copied(self) -> Violations:
         lacking = [one for one in self.of_kind("missing", "contents") if not self._may_lack(one.path)]
@@ -298,7 +308,9 @@ class Pass:
         yield from broken("a filter selects what rsync selects", [it for it in excluded if it not in self.now.selected])
         removed = self._removed()
         selected = self.now.select(removed)
-        yield from broken("excluded files stay at the target", [path for path in removed if path not in selected])
+        # A rule keeps versions, so its copy loses the files of Fluvial that the filter has come to exclude.
+        staying = [path for path in removed if self.command != "rule" or path in pair.foreign]
+        yield from broken("excluded files stay at the target", [path for path in staying if path not in selected])
 
     def _check_modes(self) -> Violations:
         if self.now.from_folder or not self.now.to_folder:
@@ -330,6 +342,8 @@ class Pass:
         if not files(self.wanted) or all(map(self._may_lack, files(self.wanted))):
             return True
         extra = [path for path in files(self.now.target) if path in self.now.selected and path not in self.wanted]
+        # A file also goes if the target cannot hold it beside a new directory of its name.
+        extra += [path for path in files(self.now.target) if path in self.wanted and self._may_lack(path)]
         if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
             return True
         causes = {

@@ -116,6 +116,7 @@ class Pair:
         self.copied: Entries | None = None
         # The source at the cutover.
         self.cut_over: Entries | None = None
+        self.has_server_side_copies = False
         # The name and options of the running follower, and the options of the rule.
         self.follower: tuple[str, Options] | None = None
         self.rule: Options | None = None

@@ -58,6 +58,7 @@ class Session:
         require(pair.cut_over is None and files(pair.source_entries))
         pair.start()
         options = Options(pair.layout.dataset_filter if pair.layout.named else options.filter, options.flags)
+        pair.has_server_side_copies |= options.has("--server-side")
         pair.tally.add("filters", options.filter)
         pair.tally.add("flags", *(flag.partition("=")[0] for flag in options.flags.split()))
         return pair, options
@@ -252,7 +253,8 @@ class Compare(Step):
         differences = [one for one in now.differences if one.kind in ("missing", "contents", "extra")]
         # Directories are not compared, but between buckets a marker is an object.
         if not now.is_between_buckets:
-            differences = [one for one in differences if one.path in files(now.source) | files(now.target)]
+            compared = {*files(now.source), *files(now.target), *(key for key in now.source if key.endswith("//"))}
+            differences = [one for one in differences if one.path in compared]
         lacking = [difference for difference in differences if difference.kind != "extra"]
         has_compared = re.search(r"^\d+ equal, ", result.output.decode(), re.MULTILINE)
         is_empty = not files(now.source).keys() & now.selected
@@ -296,6 +298,8 @@ class Verify(Step):
         copy = [DATASET, f"--storage={STORAGE}"] if pair.layout.named else [pair.target.uri, *pair.target.options()]
         outcome = pair.outcome(name, pair.fleet.run("verify", *copy, f"--name={name}", *WAIT))
         damaged = [path for path in changed_contents(copied, pair.target.read()) if path in copied]
+        # Files without digests are not read (docs/semantics/sync.md, "Copies by the store").
+        require(not (damaged and pair.has_server_side_copies))
         return _check_verification(session, "a verification of a copy", outcome, damaged)
 
 
@@ -349,7 +353,10 @@ class VerifyOldSource(Step):
         states = [pair.cut_over or {}, pair.source.read()]
         changes = sorted(select(changed_contents(*states), FILTERS[pair.layout.dataset_filter].rules))
         directories = [path for path in changes if path.endswith("/") and isinstance(pair.source, Folder)]
-        changes = [path for path in changes if path not in directories]
+        # Only a digest records the entries that the cutover has left out, so those that are gone cannot be named.
+        unknown = {path for path in changes if path not in states[1] and path not in pair.target_entries}
+        changes = [path for path in changes if path not in directories and path not in unknown]
+        require(changes or not unknown)
         # The manual leaves open whether a folder's directories count.
         require(changes or not directories)
         return _check_verification(session, "a verification of the old source", outcome, changes)
