@@ -17,6 +17,7 @@ use serde::Deserialize;
 
 use super::removal;
 use super::shared::Shared;
+use super::steps::Owner;
 use super::tables::for_rows_below;
 use crate::TransferError;
 use crate::records::listing::Listed;
@@ -43,11 +44,15 @@ pub(super) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Resul
     if !removes_too_many(planned) {
         return Ok(());
     }
+    if rules.max_delete.is_none() {
+        planned.vacuumed += shared.blocking(foreign_in_tables).await?;
+    }
     let mut doubtful = Vec::new();
     for table in shared.blocking(losing_tables).await? {
         let evidence = if rules.max_delete.is_none() { Some(evidence(shared, &table).await?) } else { None };
         for there in table.removals {
             match &evidence {
+                _ if shared.steps.owner(&there.path)? == Owner::Other => {}
                 Some(evidence) if evidence.is_routine(&there.path) => planned.vacuumed += 1,
                 _ => doubtful.push(there.path),
             }
@@ -60,6 +65,20 @@ pub(super) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Resul
         *planned = without;
     }
     Ok(())
+}
+
+/// Counts the foreign files that the pass removes from the source's tables. They are often most of a table, as after an undo,
+/// and the option `deleteForeign` is the consent to their removal.
+fn foreign_in_tables(shared: &Shared) -> Result<u64, TransferError> {
+    let mut count = 0;
+    for early in [true, false] {
+        removal::for_files(shared, early, |there| {
+            let is_in_table = shared.source_tables.around(&there.path).next().is_some();
+            count += u64::from(is_in_table && shared.steps.owner(&there.path)? == Owner::Other);
+            Ok(())
+        })?;
+    }
+    Ok(count)
 }
 
 fn defer(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
