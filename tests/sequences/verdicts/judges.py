@@ -120,6 +120,10 @@ class Comparison:
             found = set(self._by_listings())
         if selection.selects_files:
             found = {one for one in found if not (one.path.endswith("/") and one.kind in ("missing", "extra"))}
+            # Such a filter takes a directory only for the sake of the files in it.
+            taken = [path for path in self.source.keys() & self.target.keys() & self.selected if path[-1] != "/"]
+            needed = {parent for path in taken for parent in parents(path)}
+            found = {one for one in found if not one.path.endswith("/") or one.kind != "mode" or one.path in needed}
         self.differences = sorted(found)
 
     def select(self, paths: Iterable[str]) -> set[str]:

@@ -118,6 +118,7 @@ class Pass:
         pair.foreign = {path: entry for path, entry in pair.foreign.items() if path in target}
         pair.tally.add("results", f"{self.command}: {self._verdict()}")
         if self.has_finished:
+            pair.is_touched = False
             lacking = {difference.path for difference in self.now.differences if difference.kind in REASONS}
             equal = {path: target[path] for path in self.wanted.keys() & target.keys() - lacking}
             pair.foreign = {path: entry for path, entry in pair.foreign.items() if path not in equal}

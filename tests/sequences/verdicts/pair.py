@@ -117,6 +117,9 @@ class Pair:
         # The source at the cutover.
         self.cut_over: Entries | None = None
         self.has_server_side_copies = False
+        # Whether somebody has written to the target since the last pass, and the time of the account before the rule.
+        self.is_touched = False
+        self.counted_before_rule: object = None
         # The name and options of the running follower, and the options of the rule.
         self.follower: tuple[str, Options] | None = None
         self.rule: Options | None = None

@@ -112,6 +112,7 @@ class Write(Step):
         if is_at_target:
             written = {path: new[path] for path in changed_contents(old, new) if path in new}
             pair.target_entries = new
+            pair.is_touched = True
             pair.foreign = {path: entry for path, entry in pair.foreign.items() if path in new} | written
             pair.foreign_stamps |= {path: (entry.stamp, entry.body) for path, entry in written.items()}
         else:
@@ -214,11 +215,18 @@ class Protect(Options, Step):
         layout = session.pair.layout
         require(not (session.pair.follower or layout.named or layout.whole))
         pair, options = session.ready_to_copy(session.pair.rule or self)
+        counted_at = "select counted_at from copy_accounts"
+        if not pair.rule:
+            pair.counted_before_rule = pair.query(counted_at)
         result = pair.fleet.run("protect", *pair.ends(options), "--name=rule", *WAIT)
         outcome = Outcome(result.ok, result.said)
         if pair.fleet.run("get", "copyrule", "rule").ok:
             pair.rule = options
             self._add_account(pair, outcome)
+        # A rule makes no pass while its copy has the version (docs/semantics/accounts.md, "Limits").
+        if result.ok and pair.is_touched and pair.query(counted_at) == pair.counted_before_rule:
+            pair.tally.add("results", "rule: no pass since the copy was changed")
+            return ""
         return session.judge(Pass(pair, "rule", options, outcome))
 
     def _add_account(self, pair: Pair, outcome: Outcome) -> None:
