@@ -287,7 +287,9 @@ pub(super) fn ended(
     let had_files =
         state.inputs.dataset.is_some_and(rescan::expects_files) || (spec.max_delete.is_some() && state.known.files > 0);
     let options = state.action.sync();
-    let expects_files = had_files && !state.action.mirror().allow_empty && state.status.version.is_none();
+    // Keys such as `a//b` are in no version, but show that the source is still there.
+    let has_keys = result.account.is_some_and(|account| account.equal + account.copied > 0);
+    let expects_files = had_files && !has_keys && !state.action.mirror().allow_empty && state.status.version.is_none();
     // With `allowStale`, a chosen version may be one that another target of the same operation has read from a stale
     // copy.
     let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());

@@ -115,3 +115,18 @@ fn a_filter_that_selects_nothing_fails_unless_the_source_is_empty_or_that_is_all
         assert_eq!(phase == OperationPhase::Failed, fails, "{message}");
     }
 }
+
+// Promise: sync/empty-source
+#[test]
+fn a_source_that_has_only_odd_keys_is_not_empty() {
+    for keys in [0, 2] {
+        let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
+        run.step(None);
+        let mut report = passed("empty", Changes::default());
+        report.version.as_mut().unwrap().totals.files = 0;
+        let account = crate::account::Account { source: keys, target: keys, equal: keys, ..Default::default() };
+        report.result.as_mut().unwrap().account = Some(account);
+        let (phase, message) = run.step(Some(report));
+        assert_eq!(phase == OperationPhase::Failed, keys == 0, "{message}");
+    }
+}
