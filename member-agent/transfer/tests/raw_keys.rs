@@ -485,3 +485,19 @@ async fn comparisons_find_a_change_of_any_key() {
     assert_eq!(buckets.reported(&summary, FileReason::Unsupported), ["uploads//invoice"]);
     assert_eq!(buckets.reported(&summary, FileReason::Removed), ["img//a.png"]);
 }
+
+// Promise: sync/keys-left-out
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marker_that_no_include_selects_is_not_left_out() {
+    let buckets = Buckets::new();
+    for key in ["a.jpg", "odd//", "data/"] {
+        buckets.put(&format!("old/{key}"), b"1");
+    }
+    let mut source = buckets.old.clone();
+    source.selection.filter.include.push("*.jpg".to_owned());
+
+    let report = buckets.run(mirror(&source, &local(&buckets.bench.path("copy")), None)).await;
+
+    let account = report.account.unwrap();
+    assert_eq!((account.copied, account.left_out), (1, 0), "{}", report.files.line());
+}

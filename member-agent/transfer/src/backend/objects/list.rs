@@ -187,13 +187,15 @@ impl Objects {
         let refusal = if self.dialect.has_padded_keys { None } else { padded(&object.key) };
         let path = match refusal.map_or(path, |why| Err(why.to_owned())) {
             Ok(path) => path,
+            // Such a marker passes as a directory, although an `include` may select nothing in it.
+            Err(_) if !self.selector.selects_key(below) => return Ok(None),
             Err(why) => {
                 self.skipped.record(below, why);
                 return Ok(None);
             }
         };
         if object.is_directory || below.ends_with('/') {
-            if below.ends_with('/') && object.size > 0 && !self.has_raw_keys() {
+            if below.ends_with('/') && object.size > 0 && !self.has_raw_keys() && self.selector.selects_key(below) {
                 self.skipped.record(below, "its key ends in `/` but it holds data");
             }
             let mode = if wanted == Wanted::Only(Detail::Full) { self.directory_mode(&path).await? } else { None };
