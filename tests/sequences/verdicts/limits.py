@@ -10,6 +10,10 @@ DIRECTORY_TYPE = "application/x-directory"
 HADOOP_MARKER = "Hadoop's marker becomes a directory"
 
 
+def is_hadoop_marker(entry: Entry) -> bool:
+    return not entry.body and entry.attributes.get("ContentType") == DIRECTORY_TYPE
+
+
 @dataclass(frozen=True)
 class Case:
     difference: Difference
@@ -35,9 +39,7 @@ class Case:
         return bool(original and self.copy and self.copy.mode == original & ~0o6000 and self.copy.kind == "file")
 
     def is_marker_by_type(self) -> bool:
-        original = self.original
-        is_marker = original and not original.body and original.attributes.get("ContentType") == DIRECTORY_TYPE
-        return bool(is_marker and self.is_in_folder and self.has_directory)
+        return bool(self.original and is_hadoop_marker(self.original) and self.is_in_folder and self.has_directory)
 
 
 LIMITS: dict[str, Callable[[Case], bool]] = {

@@ -19,9 +19,10 @@ from ..steps.base import NotApplicableError, require
 from ..world import ViolationError
 from . import entries, mishaps
 from .judges import FILTERS, Comparison, Difference, select
+from .limits import is_hadoop_marker
 from .oracle import Pass, as_reported, broken, changed_contents, covers, files, is_reported
 from .pair import DATASET, STORAGE, WAIT, Layout, Options, Outcome, Pair, Row
-from .places import Entries, Folder
+from .places import Entries, Folder, clashes, is_text
 from .tally import Tally
 
 # How long a follower may take to catch up with a few small files.
@@ -261,7 +262,11 @@ class Compare(Step):
         differences = [one for one in now.differences if one.kind in ("missing", "contents", "extra")]
         # Directories are not compared, but between buckets a marker is an object.
         if not now.is_between_buckets:
-            compared = {*files(now.source), *files(now.target), *(key for key in now.source if key.endswith("//"))}
+            odd = [path for path in now.source if path.endswith("//") or not is_text(path)]
+            markers = [
+                path for path, entry in now.source.items() if is_hadoop_marker(entry) and clashes(path, now.source)
+            ]
+            compared = {*files(now.source), *files(now.target), *odd} - set(markers)
             differences = [one for one in differences if one.path in compared]
         lacking = [difference for difference in differences if difference.kind != "extra"]
         has_compared = re.search(r"^\d+ equal, ", result.output.decode(), re.MULTILINE)
