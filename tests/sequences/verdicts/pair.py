@@ -120,6 +120,7 @@ class Pair:
         # Whether somebody has written to the target since the last pass, and the time of the account before the rule.
         self.is_touched = False
         self.counted_before_rule: object = None
+        self.has_changed_keys_under_rule = False
         # The name and options of the running follower, and the options of the rule.
         self.follower: tuple[str, Options] | None = None
         self.rule: Options | None = None

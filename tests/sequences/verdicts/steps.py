@@ -20,9 +20,9 @@ from ..world import ViolationError
 from . import entries, mishaps
 from .judges import FILTERS, Comparison, Difference, select
 from .limits import is_hadoop_marker
-from .oracle import Pass, as_reported, broken, changed_contents, covers, files, is_reported
+from .oracle import Pass, as_reported, broken, changed, changed_contents, covers, files, is_reported
 from .pair import DATASET, STORAGE, WAIT, Layout, Options, Outcome, Pair, Row
-from .places import Entries, Folder, clashes, is_text
+from .places import Entries, Folder, clashes, fits_a_folder, is_text
 from .tally import Tally
 
 # How long a follower may take to catch up with a few small files.
@@ -119,6 +119,10 @@ class Write(Step):
         else:
             pair.source_entries = new
             pair.edited_at = time.time()
+            if pair.rule and not isinstance(place, Folder):
+                keys = old | new
+                is_odd = (it[-1] == "/" or not fits_a_folder(it) or clashes(it, keys) for it in changed(old, new))
+                pair.has_changed_keys_under_rule |= any(is_odd)
             pair.retagged -= set(changed_contents(old, new))
             pair.retagged |= {path for path in old if name in ("retag", "untag") and old[path] != new[path]}
         return applies
@@ -227,6 +231,12 @@ class Protect(Options, Step):
         # A rule makes no pass while its copy has the version (docs/semantics/accounts.md, "Limits").
         if result.ok and pair.is_touched and pair.query(counted_at) == pair.counted_before_rule:
             pair.tally.add("results", "rule: no pass since the copy was changed")
+            return ""
+        # Such a change makes no version (docs/semantics/sync.md, "Keys between buckets").
+        if result.ok and pair.has_changed_keys_under_rule:
+            pair.tally.add("results", "rule: odd keys have changed")
+            pair.target_entries = pair.target.read()
+            pair.copied = None
             return ""
         return session.judge(Pass(pair, "rule", options, outcome))
 
