@@ -342,7 +342,8 @@ class Pass:
         lacking = self.of_kind("missing", "contents")
         if not files(self.wanted) or all(map(self._may_lack, files(self.wanted))):
             return True
-        extra = [path for path in files(self.now.target) if path in self.now.selected and path not in self.wanted]
+        at_target = self.now.counted(self.now.target)
+        extra = [path for path in at_target if path in self.now.selected and path not in self.wanted]
         # A file also goes if the target cannot hold it beside a new directory of its name.
         extra += [path for path in files(self.now.target) if path in self.wanted and self._may_lack(path)]
         if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
