@@ -66,11 +66,14 @@ def rsync(source: Path, target: Path, *flags: str) -> list[tuple[str, str]]:
     """What rsync would do to make the target like the source: its itemized change and the path, for each entry."""
     command = ["rsync", "--dry-run", "--archive", "--8-bit-output", "--out-format=%i %n", "--exclude=.fluvial-*"]
     done = subprocess.run([*command, *flags, f"{source}/", f"{target}/"], capture_output=True, check=False)
+    # A directory with excluded files cannot give way to a file of its name. rsync then fails, and lists no change.
+    blocked = re.findall(rb"^could not make way for new [a-z ]+: (.*)$", done.stderr, re.MULTILINE)
     # With 24, a follower has removed a file meanwhile.
-    if done.returncode not in (0, 24):
+    if done.returncode not in (0, 24) and not blocked:
         raise SetupError(f"rsync ended with {done.returncode}: {done.stderr!r}")
     items = [re.fullmatch(rb"(\*deleting  |[<>ch.][fdLDS].{9}) (.*)", line) for line in done.stdout.split(b"\n")]
-    return [(item[1].decode(), _unescape(item[2])) for item in items if item and item[2] != b"./"]
+    changes = [(item[1].decode(), _unescape(item[2])) for item in items if item and item[2] != b"./"]
+    return changes + [(">f+++++++++", _unescape(path)) for path in blocked]
 
 
 def _unescape(name: bytes) -> str:
@@ -119,7 +122,9 @@ class Comparison:
         else:
             found = set(self._by_listings())
         if selection.selects_files:
-            found = {one for one in found if not (one.path.endswith("/") and one.kind in ("missing", "extra"))}
+            # Between buckets, `--include '*/'` selects the markers, which are objects like any other.
+            optional = ("extra",) if self.is_between_buckets else ("missing", "extra")
+            found = {one for one in found if not (one.path.endswith("/") and one.kind in optional)}
             # Such a filter takes a directory only for the sake of the files in it.
             taken = [path for path in self.source.keys() & self.target.keys() & self.selected if path[-1] != "/"]
             needed = {parent for path in taken for parent in parents(path)}

@@ -248,7 +248,13 @@ class Protect(Options, Step):
             outcome.status = {"account": account}
         dataset = pair.fleet.get("copyrule", "rule")["spec"]["datasets"]["names"][0]
         for task in pair.fleet.get("dataset", dataset)["status"].get("protection", {}).get("tasks", []):
-            last = pair.outcome(task["operation"])
+            try:
+                last = pair.outcome(task["operation"])
+            except SetupError:
+                # A rule deletes its operations, and may do so between the readings of status and report.
+                if pair.status(task["operation"]) is None:
+                    continue
+                raise
             if not outcome.ok and last.status.get("phase") == "Failed":
                 outcome.reason = last.reason
                 outcome.rows = last.rows
