@@ -6,8 +6,10 @@ use std::process::Command;
 
 use bytes::Bytes;
 use fluvial_base::causes::chain;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{File, RelativePath};
 use fluvial_transfer::backend::Attributes;
+use fluvial_transfer::inspect::contents;
 use fluvial_transfer::{TransferError, copy, discard};
 use nix::unistd::{Uid, setfsuid};
 use tokio_util::sync::CancellationToken;
@@ -50,6 +52,19 @@ fn unreadable_lost_and_found_is_left_out_but_other_directories_are_not() {
     add_closed("private");
     let found = unprivileged(&bench, scanned()).unwrap();
     assert_eq!(found.skipped.line(), "1 left out, 1 failed: \"private\" (the agent may not list it)");
+}
+
+#[test]
+fn a_comparison_names_an_unreadable_directory_that_only_the_target_has() {
+    let bench = Bench::new();
+    let ends = ["source", "target"].map(|name| bench.path(name));
+    ends.iter().for_each(|end| write(end, "file", b"1", 0o644, 1));
+    write(&ends[1], "closed/theirs", b"2", 0o644, 1);
+    fs::set_permissions(ends[1].join("closed"), Permissions::from_mode(0o700)).unwrap();
+    let [source, target] = ends.map(|end| at_root(local(&end))[0].open().unwrap());
+    let compared = async { contents::compare(&source, &target, false, &bench.blocks()).await };
+    let (equal, report) = unprivileged(&bench, compared).unwrap();
+    assert_eq!((equal, report.failed, report.count(FileReason::Foreign)), (1, 0, 1), "{report:?}");
 }
 
 #[tokio::test]

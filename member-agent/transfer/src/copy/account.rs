@@ -54,8 +54,8 @@ pub(super) fn finish(
         if !class.is_lacking() {
             return Ok(());
         }
-        let row = entry_at(&shared.listing, &file.path)?;
-        let there = entry_at(at_target, &file.path)?;
+        let row = shared.listing.entry_named(&file.path)?;
+        let there = at_target.entry_named(&file.path)?;
         if is_refused_removal(file.reason, row.as_ref(), there.as_ref()) {
             return Ok(());
         }
@@ -101,11 +101,6 @@ pub(super) fn report_losses(shared: &Shared) -> Result<(), TransferError> {
             }
         }
     }
-}
-
-/// The entry that a row of a report names. The row's path need not be valid in a listing.
-fn entry_at(listing: &Listing, name: &str) -> Result<Option<Listed>, TransferError> {
-    RelativePath::parse(name).map_or(Ok(None), |path| listing.get(&path))
 }
 
 /// Whether a failure concerns an entry that only the target has, and so none of the source.
@@ -202,7 +197,7 @@ impl Extras<'_> {
     /// Counts a row of the target's own report if it is an entry that listings cannot hold, such as a special file.
     fn add_unlisted(&mut self, file: &ReportedFile) -> Result<(), TransferError> {
         // The row may be older than the pass, which has written a file in its place.
-        let is_replaced = entry_at(self.at_target, &file.path)?.is_some_and(|there| !there.entry.is_directory());
+        let is_replaced = self.at_target.entry_named(&file.path)?.is_some_and(|there| !there.entry.is_directory());
         let is_volumes_own = self.shared.job.is_volume && file.path == LOST_AND_FOUND;
         if file.reason != FileReason::Unsupported || is_replaced || is_volumes_own {
             return Ok(());

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::Changes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -43,7 +42,7 @@ pub(super) fn plan(
         {
             return Ok(());
         }
-        let row = source_row(shared, name)?;
+        let row = shared.listing.entry_named(name)?;
         let filtered_name = skipped::name_for_filters(&entry);
         if retained.excludes_key(&filtered_name) {
             return Ok(());
@@ -58,10 +57,6 @@ pub(super) fn plan(
             Ok(())
         }
     })
-}
-
-fn source_row(shared: &Shared, name: &str) -> Result<Option<Listed>, TransferError> {
-    RelativePath::parse(name).map_or(Ok(None), |path| shared.listing.get(&path))
 }
 
 /// The directories around an entry. For a marker, that includes its own.
@@ -80,7 +75,8 @@ fn is_removable(shared: &Shared, entry: &ReportedFile, row: Option<&Listed>) -> 
     };
     // A file of the source takes the entry's place anyway, and a marker stands for the source's directory.
     let is_replaced = row.is_some_and(|row| !row.entry.is_directory());
-    let marked = entry.path.strip_suffix('/').map(|directory| source_row(shared, directory)).transpose()?.flatten();
+    let marked =
+        entry.path.strip_suffix('/').map(|directory| shared.listing.entry_named(directory)).transpose()?.flatten();
     if !can_name || is_replaced || marked.is_some() {
         return Ok(false);
     }
@@ -102,7 +98,7 @@ fn plan_removal(shared: &Shared, entry: &ReportedFile, row: Option<&Listed>) -> 
             is_in_the_way = true;
         }
         for directory in directories_around(&entry.path) {
-            is_in_the_way |= source_row(shared, directory)?.is_some_and(|row| !row.entry.is_directory());
+            is_in_the_way |= shared.listing.entry_named(directory)?.is_some_and(|row| !row.entry.is_directory());
         }
     }
     shared.steps.remove_unlisted(entry, is_in_the_way)?;

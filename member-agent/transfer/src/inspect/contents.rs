@@ -89,9 +89,15 @@ fn report_extra(source: &Listing, target: &Listing) -> Result<(), TransferError>
             source.report(&ReportedFile::new(&row.path, FileReason::Foreign, ONLY_AT_TARGET))?;
         }
     }
-    // The target's listing leaves out special files, and the keys that are no paths unless both ends are buckets.
+    // The target's listing leaves out special files, the keys that are no paths unless both ends are buckets, and the
+    // contents of directories that cannot be read.
     target.for_each_reported(|file| {
-        if file.reason != FileReason::Unsupported || source.reason_of(&file.path)?.is_some() {
+        let is_unlisted = match file.reason {
+            FileReason::Unsupported => true,
+            FileReason::Unreadable => source.entry_named(&file.path)?.is_none(),
+            _ => false,
+        };
+        if !is_unlisted || source.reason_of(&file.path)?.is_some() {
             return Ok(());
         }
         source.report(&ReportedFile::new(file.path, FileReason::Foreign, ONLY_AT_TARGET))

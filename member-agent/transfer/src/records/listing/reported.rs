@@ -6,7 +6,7 @@ use fluvial_base::manifest::RelativePath;
 use rusqlite::types::Type;
 use rusqlite::{OptionalExtension as _, Row};
 
-use super::{Listing, PAGE, built, put_reported};
+use super::{Listed, Listing, PAGE, built, put_reported};
 use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
@@ -60,6 +60,11 @@ impl Listing {
     /// [`Self::reported`] for a name that need not be a valid path.
     pub(crate) fn reason_of(&self, name: &str) -> Result<Option<FileReason>, TransferError> {
         Ok(self.row_of(name)?.map(|file| file.reason))
+    }
+
+    /// The entry that a row of a report names. The row's path need not be valid in a listing.
+    pub(crate) fn entry_named(&self, name: &str) -> Result<Option<Listed>, TransferError> {
+        RelativePath::parse(name).map_or(Ok(None), |path| self.get(&path))
     }
 
     /// The row of the report with this name.
