@@ -44,10 +44,13 @@ done
 fluvial sync ./db.sql --to s3://archive/dumps
 fluvial sync ./db.sql --to s3://archive/dumps/tuesday.sql --delete-foreign --max-delete 9 2>&1 | grep 'removes nothing beside its copy'
 test "$(fluvial ls s3://archive/dumps | xargs)" = 'db.sql monday.sql tuesday.sql'
+fluvial verify s3://archive/dumps/monday.sql | grep intact
 fluvial sync ./db.sql --to s3://archive/all.sql/
 test "$(fluvial ls s3://archive/all.sql/)" = db.sql
 fluvial sync s3://archive/dumps/monday.sql --to ./out/restored.sql
 test "$(cat out/restored.sql)" = monday
+echo friday >out/restored.sql
+refused 'is damaged' fluvial verify ./out/restored.sql
 
 # A prefix may contain #.
 fluvial sync ./project/keys --to 's3://archive/c#/#1'

@@ -7,7 +7,7 @@ use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
 use super::access::{End, Side};
 use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal};
 use super::other_work::{self, OtherWork};
-use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, source_at};
+use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
 use super::{conflicts, paths, source, target};
 use crate::backends::FILE_NAME_OPTION;
 use crate::copies::home_state;
@@ -230,7 +230,8 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
         let homes = dataset.status.iter().flat_map(|status| &status.homes);
         let synced = source_at(inputs, dataset, location).and_then(|_| homes.map(|home| home.verified_time).max());
         found.extend(synced.map(|time| (time, dataset, None)));
-        found.extend(mirror_at(inputs, dataset, location).map(|home| (home.verified_time, dataset, Some(home))));
+        let copy = mirror_at(inputs, dataset, location).or_else(|| mirror_of_file(inputs, dataset, location));
+        found.extend(copy.map(|home| (home.verified_time, dataset, Some(home))));
     }
     found.sort_by_key(|(time, ..)| *time);
     let uri = &location.end.uri;
@@ -256,6 +257,7 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
         Some((home, storage)) => {
             // The command brings its keys, but has no say in how the copy is written.
             let mut location = location.clone();
+            location.end.uri = Uri::parse(&home.uri).unwrap_or(location.end.uri);
             if let Some(stored) = Stored::storage(inputs, storage) {
                 stored.keep_behaviour(&mut location.end);
             }

@@ -88,6 +88,16 @@ pub(super) fn mirror_at<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location:
         .map(|(home, _)| home)
 }
 
+/// The copy of a dataset of one file, if `location` is that file's place in the copy.
+pub(super) fn mirror_of_file<'a>(inputs: &Inputs<'_>, dataset: &'a Dataset, location: &Location) -> Option<&'a Home> {
+    let [source] = dataset.sources() else { return None };
+    let own_name = source.mount_point.rsplit('/').next()?;
+    let name = source.options.get(FILE_NAME_OPTION).map_or(own_name, String::as_str);
+    let is_place =
+        |(home, uri): &(&Home, Uri)| home.files == 1 && uri.join(name).is_ok_and(|it| it == location.end.uri);
+    mirrors_beside(inputs, dataset, location).into_iter().find(is_place).map(|(home, _)| home)
+}
+
 /// A dataset's only source, if that is this location.
 pub(super) fn source_at<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Location) -> Option<Stored<'a>> {
     // Under another name, a file is another source. Otherwise its sync would remove the copy that has the earlier name.
