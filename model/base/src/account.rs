@@ -141,7 +141,7 @@ impl Account {
         let at_both_ends = self.equal + self.copied;
         self.copied = (changes.added + changes.changed + changes.renamed).min(at_both_ends);
         self.equal = at_both_ends - self.copied;
-        self.removed = changes.removed + changes.removed_foreign;
+        self.removed = changes.all_removed();
     }
 
     /// Adds entries of the source that the pass could not see, because it read a copy that lacks them.

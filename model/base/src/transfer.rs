@@ -208,8 +208,7 @@ impl MirrorRules {
     /// Why a pass with this plan must not run.
     #[must_use]
     pub fn refusal(&self, plan: &Changes) -> Option<Refusal> {
-        let staying = plan.added + plan.changed + plan.renamed + plan.compared + plan.unchanged;
-        if plan.all_removed() > 0 && plan.all_removed() >= plan.files_before() && staying == 0 {
+        if plan.all_removed() > 0 && plan.all_removed() >= plan.files_before() && plan.at_source() == 0 {
             if !self.allow_empty {
                 return Some(Refusal::EmptySource);
             } else if self.max_delete.is_none() {

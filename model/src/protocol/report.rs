@@ -322,8 +322,7 @@ impl PassResult {
     #[must_use]
     pub fn account(&self) -> Account {
         self.account.unwrap_or_else(|| {
-            let Changes { added, changed, renamed, compared, unchanged, .. } = self.changes;
-            let mut account = Account::of_report(added + changed + renamed + compared + unchanged, &self.files);
+            let mut account = Account::of_report(self.changes.at_source(), &self.files);
             account.record(&self.changes);
             account
         })

@@ -77,8 +77,7 @@ pub(super) fn finish(
     account.record(&report.changes);
     if report.stopped_by.is_some() || !shared.job.mode.is_in_place() {
         // The removals in such a report were only planned, or are those since the previous copy.
-        let done = shared.tally();
-        account.removed = done.removed + done.removed_foreign;
+        account.removed = shared.tally().all_removed();
     }
     if !account.adds_up() {
         tracing::warn!(?account, "the account of a copy does not add up to its listings");

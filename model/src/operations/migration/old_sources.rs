@@ -101,8 +101,8 @@ pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
     if !matches!(state.action, MigrateAction::UndoCutover(_)) {
         return verified(state, dataset, cutover, result);
     }
-    let Changes { added, changed, renamed, compared, unchanged, .. } = result.changes;
-    let (found, had) = (added + changed + renamed + compared + unchanged, recorded(&state.known, cutover).files);
+    let found = result.changes.at_source();
+    let had = recorded(&state.known, cutover).files;
     let lost = Changes { removed: had.saturating_sub(found), previous_files: had, ..Changes::default() };
     if found == 0 && had > 0 {
         let problem = format!("the old source {} is empty, and had {had} files at the cutover", names(dataset));

@@ -186,7 +186,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
         state.status.plan.as_ref().is_none_or(|old| (&old.from_uri, &old.executor) == (&plan.from_uri, &plan.executor));
     let estimate = if state.status.passes.estimated { state.status.changes } else { None };
     let traffic = measure(state, prices, request, route, estimate, &mut plan);
-    let files = estimate.map_or(plan.files, |it| it.added + it.changed + it.renamed + it.compared + it.unchanged);
+    let files = estimate.map_or(plan.files, |it| it.at_source());
     plan.room = Room::for_files(files).filter(|_| estimate.is_some() || !state.size_is_unknown());
     prices.fill(&mut plan, route, request.target, &traffic, files);
     if let Some(path) = inputs.path(route.relay.as_ref(), &route.executor) {
