@@ -22,6 +22,8 @@ use super::options::{Options, SplitOptions};
 use crate::location::{self, is_location};
 use crate::{lines, objects, output};
 
+const FIPS_VARIABLE: &str = "AWS_USE_FIPS_ENDPOINT";
+
 /// The servers, identities and options of a command's URIs.
 #[derive(Debug, Default, Args)]
 pub(crate) struct AccessArgs {
@@ -134,6 +136,10 @@ pub(crate) async fn request(
     let clusters = objects::list_visible::<Cluster>(client).await?;
     let is_own_fleet =
         clusters.iter().any(|cluster| cluster.has_local_identity() && cluster.machine() == Some(&machine));
+    let wants_fips = std::env::var(FIPS_VARIABLE).is_ok_and(|value| value.eq_ignore_ascii_case("true"));
+    if wants_fips && !is_own_fleet && sources.iter().chain(targets).any(|text| text.starts_with("s3://")) {
+        eprintln!("warning: {FIPS_VARIABLE} does not reach a shared fleet: name the FIPS endpoint with --endpoint-url");
+    }
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let directory = std::env::current_dir().unwrap_or_default();
