@@ -48,6 +48,21 @@ fn without_tags(minio: &Minio) -> (Proxy, Arc<AtomicBool>) {
     (proxy, refuses)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pass_that_only_removes_first_counts_the_target_afterwards() {
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let source = bench.path("source");
+    let target = minio.location("copy");
+    ["a", "b", "gone"].into_iter().for_each(|name| write(&source, name, b"1", 0o644, 1));
+    let first = copy(mirror(&local(&source), &target, None), bench.context()).await.unwrap();
+    fs::remove_file(source.join("gone")).unwrap();
+    let rules = MirrorRules { delete_before: true, ..MirrorRules::default() };
+    let mode = Mode::Mirror { previous: Some(first.root), rules };
+    let second = copy(CopyJob { mode, ..mirror(&local(&source), &target, None) }, bench.context()).await.unwrap();
+    assert_eq!(account(&second), Account { source: 2, target: 2, equal: 2, removed: 1, ..Account::default() });
+}
+
 // Promise: accounts/classes
 // Promise: accounts/listed
 #[tokio::test(flavor = "multi_thread")]

@@ -202,7 +202,7 @@ async fn plan_and_apply(
     (planned.removed, planned.added) = (planned.removed + wrong_pairs, planned.added + wrong_pairs);
     shared.blocking(foreign::report_replaced).await?;
     let restores = Box::pin(archived::restore(shared)).await?;
-    let has_removals = shared.steps.has_removals(false)?;
+    let has_removals = shared.steps.has_removals(false)? || shared.steps.has_removals(true)?;
     let mut files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
     check_vanished(shared, files.count(FileReason::Vanished)).await?;
     if breaks_rules(&planned) {
