@@ -21,7 +21,8 @@ type Name = Path<(String, String)>;
 pub(super) async fn of_dataset(State(state): State<ViewsState>, name: Name) -> Result<Response, ApiError> {
     let dataset = read::<Dataset>(&state, name).await?;
     let excluded = dataset.cutover().map(|cutover| cutover.excluded_paths().collect());
-    respond(&state, vec![(None, dataset.status.unwrap_or_default().report)], excluded).await
+    let cutover = excluded.map(|excluded| AfterCutover { excluded, took_back: false });
+    respond(&state, vec![(None, dataset.status.unwrap_or_default().report)], cutover).await
 }
 
 pub(super) async fn of_operation<O: Operation>(
@@ -36,7 +37,8 @@ pub(super) async fn of_migration(State(state): State<ViewsState>, name: Name) ->
     let status = read::<DataMigrate>(&state, name).await?.status.unwrap_or_default();
     let checked = status.copies.into_iter().map(|copy| (Some(copy.uri), copy.report));
     let of_pass = [(None, status.operation.report), (None, status.source_report.map(|report| *report))];
-    respond(&state, checked.chain(of_pass).collect(), status.excluded).await
+    let cutover = status.excluded.map(|excluded| AfterCutover { excluded, took_back: status.passes.took_back });
+    respond(&state, checked.chain(of_pass).collect(), cutover).await
 }
 
 /// The path at which `PATH/report` serves a report that no stored object names, until its blocks are collected. The
@@ -79,11 +81,18 @@ fn excluded_row(path: &str) -> Value {
     json!(ReportedFile::new(path, FileReason::Foreign, format!("in the copy, and left out of the dataset: {whose}")))
 }
 
+/// What a cutover has done about the files in the copy that Fluvial did not write.
+struct AfterCutover {
+    excluded: Vec<String>,
+    /// The other such files were written while the copy was the source earlier, and are in the dataset again.
+    took_back: bool,
+}
+
 /// Corrects a report row of a cutover's last pass. That pass reports every file that Fluvial did not write as
-/// `Foreign`. If the cutover excluded the file, the row is dropped in favour of [`excluded_row`]. Otherwise the file is
-/// now part of the dataset, and the row becomes `Added`.
-fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Option<Map<String, Value>> {
-    let Some(excluded) = excluded else { return Some(row) };
+/// `Foreign`. If the cutover excluded the file, the row is dropped in favour of [`excluded_row`]. If it took the file
+/// back, the row becomes `Added`.
+fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) -> Option<Map<String, Value>> {
+    let Some(AfterCutover { excluded, took_back }) = cutover else { return Some(row) };
     if row.get("reason") != Some(&json!(FileReason::Foreign)) {
         return Some(row);
     }
@@ -95,6 +104,10 @@ fn after_cutover(mut row: Map<String, Value>, excluded: Option<&[String]>) -> Op
     let path = std::path::Path::new(name);
     if excluded.iter().any(|excluded| path.starts_with(excluded)) {
         return None;
+    }
+    if !took_back {
+        // It is an object beside a directory of its name, which no dataset can have either.
+        return Some(row);
     }
     row.insert("reason".to_owned(), json!(FileReason::Added));
     row.insert("message".to_owned(), json!("written to the copy as the source, so it is in the dataset again"));
@@ -112,11 +125,11 @@ fn is_counted(summary: &Summary, row: &Map<String, Value>) -> bool {
 async fn respond(
     state: &ViewsState,
     reports: Vec<(Option<String>, Option<Summary>)>,
-    excluded: Option<Vec<String>>,
+    cutover: Option<AfterCutover>,
 ) -> Result<Response, ApiError> {
     let get = state.blocks.getter();
     stream_lines(state, move |send| {
-        if !excluded.iter().flatten().all(|path| send(excluded_row(path))) {
+        if !cutover.iter().flat_map(|it| &it.excluded).all(|path| send(excluded_row(path))) {
             return;
         }
         for (copy, summary) in reports {
@@ -129,7 +142,7 @@ async fn respond(
                 {
                     Ok(row) if !is_counted(&summary, &row) => continue,
                     Ok(row) => {
-                        let Some(mut row) = after_cutover(row, excluded.as_deref()) else { continue };
+                        let Some(mut row) = after_cutover(row, cutover.as_ref()) else { continue };
                         row.extend(copy.as_ref().map(|uri| ("copy".to_owned(), json!(uri))));
                         send(Value::Object(row))
                     }
@@ -145,4 +158,22 @@ async fn respond(
         }
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_foreign_row_becomes_added_only_if_the_cutover_took_files_back() {
+        let reason = |path: &str, took_back| {
+            let row = serde_json::from_value(json!(ReportedFile::new(path, FileReason::Foreign, ""))).unwrap();
+            let cutover = AfterCutover { excluded: vec!["theirs".to_owned()], took_back };
+            after_cutover(row, Some(&cutover)).map(|row| row["reason"].clone())
+        };
+        assert_eq!(reason("theirs/file", false), None);
+        assert_eq!(reason("docs", false), Some(json!("Foreign")));
+        assert_eq!(reason("a//b", true), Some(json!("Foreign")));
+        assert_eq!(reason("docs", true), Some(json!("Added")));
+    }
 }

@@ -323,6 +323,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     excluded.sort();
     let message = describe(state, dataset, work, &excluded, &included);
     state.status.excluded = Some(excluded);
+    state.status.passes.took_back = !included.is_empty();
     if !is_another_version {
         return state.finish(OperationPhase::Complete, Reason::CutOver, &message);
     }

@@ -242,6 +242,9 @@ pub struct PassStatus {
     /// The cutover has relocated its tables after the switch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocated: bool,
+    /// The cutover has taken files back into the dataset that were written to the copy while it was the source.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub took_back: bool,
 }
 
 impl PassStatus {
