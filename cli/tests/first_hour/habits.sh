@@ -57,3 +57,9 @@ fluvial sync ./project/keys --to 's3://archive/c#/#1'
 fluvial sync ./project/2026 --to 's3://archive/c#/#2'
 test "$(fluvial ls 's3://archive/c#' | xargs)" = '#1/ #2/ .fluvial-versions/'
 fluvial verify ./project/keys 's3://archive/c#/#1'
+
+# A new rule with a wider filter than the last sync's is met only when the copy has the further files.
+mkdir widened && echo 1 >widened/kept && echo 2 >widened/late.log
+fluvial sync ./widened --to ./disk/widened --exclude '*.log'
+fluvial protect ./widened --to ./disk/widened
+diff -r widened disk/widened

@@ -101,12 +101,14 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopySta
     }
     if unmet.is_empty() && request.follows() {
         let (kept, current) = (state.protection.version, status.version);
+        // The version is that of an earlier spec, whose sources or filter may have had fewer files.
+        let has_other_sources = status.observed_generation != state.dataset.metadata.generation;
         unmet.extend(match status.source_problem() {
             Some(_) if kept != current => {
                 Some(Unmet::stalled(format!("version {current} was only at the source; the copies have {kept}")))
             }
             None if kept != current => Some(Unmet::for_now(format!("copying version {current}"))),
-            None if !status.scan.has_answered(state.protection.awaited_scan) => {
+            None if !status.scan.has_answered(state.protection.awaited_scan) || has_other_sources => {
                 Some(Unmet::for_now("listing its sources"))
             }
             _ => None,
