@@ -84,12 +84,14 @@ def _writer(pair: Pair, name: str, seconds: float) -> Iterator[set[str]]:
     stopped = threading.Event()
     end = time.monotonic() + seconds
 
+    # The prefix sorts first, so a listing has passed it early. An earlier step may have put a file or a link there.
+    directory = f"0-{name}/" if "0-incoming" in pair.source_entries else "0-incoming/"
+
     def write() -> None:
         while time.monotonic() < end and not stopped.is_set():
-            # The prefix sorts first, so a listing has passed it early.
-            path = f"0-incoming/{name}-{len(written)}.jpg"
+            path = f"{directory}{name}-{len(written)}.jpg"
             pair.source.write(path, Entry("file", path.encode()))
-            written.update([path, "0-incoming/"])
+            written.update([path, directory])
             stopped.wait(WRITER_PAUSE)
 
     pair.tally.add("mishaps", "writer")

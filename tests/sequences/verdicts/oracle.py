@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -199,7 +200,10 @@ class Pass:
         # A directory that could not be read or made is one entry. It stands for those in it that have no row.
         named = {row.path.removesuffix("/") for row in self.outcome.rows if row.reason in NOT_COPIED}
         directories = {path for entry in self.now.source for path in parents(f"{entry}.")} - source
-        directories = {path for path in directories if as_reported(path[:-1]) in named and path[:-1] not in source}
+        rows = Counter(row.path for row in self.outcome.rows if row.reason in NOT_COPIED)
+        # An object beside such a directory has a row of the same name.
+        is_own_row = {path: path[:-1] not in source or rows[path[:-1]] > 1 for path in directories}
+        directories = {path for path in directories if as_reported(path[:-1]) in named and is_own_row[path]}
         unnamed = {path for path in lacking if as_reported(path).removesuffix("/") not in named}
         inside = {path for path in unnamed if path.startswith(tuple(directories))}
         # Between buckets, the marker of such a directory is an entry beside it.

@@ -22,7 +22,7 @@ from .judges import FILTERS, Comparison, Difference, select
 from .limits import is_hadoop_marker
 from .oracle import Pass, as_reported, broken, changed, changed_contents, covers, files, is_reported
 from .pair import DATASET, STORAGE, WAIT, Layout, Options, Outcome, Pair, Row
-from .places import Entries, Folder, clashes, fits_a_folder, is_text
+from .places import Entries, Folder, Place, clashes, fits_a_folder, is_text
 from .tally import Tally
 
 # How long a follower may take to catch up with a few small files.
@@ -119,13 +119,19 @@ class Write(Step):
         else:
             pair.source_entries = new
             pair.edited_at = time.time()
-            if pair.rule and not isinstance(place, Folder):
-                keys = old | new
-                is_odd = (it[-1] == "/" or not fits_a_folder(it) or clashes(it, keys) for it in changed(old, new))
-                pair.has_changed_keys_under_rule |= any(is_odd)
+            if pair.rule:
+                pair.has_changed_keys_under_rule |= any(
+                    _is_in_no_version(it, old | new, place) for it in changed(old, new)
+                )
             pair.retagged -= set(changed_contents(old, new))
             pair.retagged |= {path for path in old if name in ("retag", "untag") and old[path] != new[path]}
         return applies
+
+
+def _is_in_no_version(path: str, entries: Entries, place: Place) -> bool:
+    if isinstance(place, Folder):
+        return not is_text(path) or entries[path].kind in ("fifo", "socket")
+    return path[-1] == "/" or not fits_a_folder(path) or clashes(path, entries)
 
 
 @dataclass(frozen=True)
@@ -232,9 +238,9 @@ class Protect(Options, Step):
         if result.ok and pair.is_touched and pair.query(counted_at) == pair.counted_before_rule:
             pair.tally.add("results", "rule: no pass since the copy was changed")
             return ""
-        # Such a change makes no version (docs/semantics/sync.md, "Keys between buckets").
+        # Such a change makes no version, so the account is old (docs/semantics/accounts.md, "Limits").
         if result.ok and pair.has_changed_keys_under_rule:
-            pair.tally.add("results", "rule: odd keys have changed")
+            pair.tally.add("results", "rule: entries that no version has have changed")
             pair.target_entries = pair.target.read()
             pair.copied = None
             return ""
@@ -384,6 +390,9 @@ class VerifyOldSource(Step):
         directories = [path for path in changes if path.endswith("/") and isinstance(pair.source, Folder)]
         # Only a digest records the entries that the cutover has left out, so those that are gone cannot be named.
         unknown = {path for path in changes if path not in states[1] and path not in pair.target_entries}
+        if isinstance(pair.target, Folder):
+            # In a folder, Hadoop's marker is its directory (docs/semantics/sync.md, "Keys between buckets").
+            unknown |= {path for path in changes if path in states[1] and is_hadoop_marker(states[1][path])}
         changes = [path for path in changes if path not in directories and path not in unknown]
         require(changes or not unknown)
         # The manual leaves open whether a folder's directories count.
