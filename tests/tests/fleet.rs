@@ -60,7 +60,7 @@ fn wider_placement_waits_for_its_own_paths() {
         api.fluvial(&[&["placement", "create", name, "--dataset", "set", "--cluster", "a", "--wait"], more].concat())
     };
     let part = place("part", &["--path", "/train/", "--timeout", "60s"]).unwrap();
-    assert!(part.contains("set in a: Ready, 5B, 1 file"), "{part}");
+    assert!(part.contains("set in a: Ready, 5 B, 1 file"), "{part}");
 
     federation.kill_member("a");
     let unfinished = place("whole", &["--timeout", "2s"]).unwrap_err();

@@ -58,11 +58,11 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
     assert!(unknown.contains("spec.dataset.name") && unknown.contains("there are: set"), "{unknown}");
     let mount = Mounted::new(api, "set", up.folder().join("mount"));
     let plan = api.fluvial(&["load", "set", "--dry-run"]).unwrap();
-    assert!(plan.contains("25.00MiB") && plan.contains("0 of 3"), "{plan}");
+    assert!(plan.contains("25.0 MiB") && plan.contains("0 of 3"), "{plan}");
 
     let done =
         api.fluvial(&["load", "set", "--path", "/model/", "--wait", "--timeout", "60s", "--name", "one"]).unwrap();
-    assert!(done.contains("one: Complete, 2 files, 20.00MiB"), "{done}");
+    assert!(done.contains("one: Complete, 2 files, 20.0 MiB"), "{done}");
     let held = api.wait_until("cachelocation", "set.a", "/status/cachedFiles", |files| *files == 2);
     assert_eq!(held["status"]["cachedBytes"], (20 << 20) + 1, "{held}");
     fs::remove_file(source.join("model/weights")).unwrap();

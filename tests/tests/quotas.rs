@@ -79,7 +79,7 @@ fn copies_and_restores_stay_within_the_quota() {
     until(api, ("datamigrate", second), "reason", "OverQuota");
     until(api, QUOTA, "storageBytes", 6 * FILE);
     assert!(!disk.join(second).join("0").exists());
-    run(api, &format!("migrate {second} --to disk --wait"), 1, "the copy would have 585.94KiB, but quota \"q\"");
+    run(api, &format!("migrate {second} --to disk --wait"), 1, "the copy would have 586 KiB, but quota \"q\"");
     run(api, "restore d --repository r --to disk --wait", 1, "OverQuota");
 
     // No scan has seen this file.

@@ -122,7 +122,7 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     fs::File::open(source.join("3")).unwrap().set_modified(time).unwrap();
     run(api, "migrate d --to one --dry-run", 0, "0 added, 1 changed");
     run(api, "dataset cat d:3", 0, "FILE 3");
-    run(api, "migrate d --to one --wait", 0, "6.00B transferred");
+    run(api, "migrate d --to one --wait", 0, "6 B transferred");
     api.wait_until("dataset", "d", "/status/homes", |homes| homes[1].is_null());
     fs::remove_file(home().join("4")).unwrap();
     run(api, "migrate d --to one --wait", 0, "repaired");
@@ -299,7 +299,7 @@ fn sync_and_repair_work_over_a_relay() {
     run(api, "sync d --to there --wait", 0, "10 added");
     fs::rename(source.join("1"), source.join("renamed")).unwrap();
     fs::write(source.join("2"), "22").unwrap();
-    run(api, "sync d --to there --max-cost 5 --wait", 0, "1 changed, 1 renamed, 8 unchanged, 2.00B transferred");
+    run(api, "sync d --to there --max-cost 5 --wait", 0, "1 changed, 1 renamed, 8 unchanged, 2 B transferred");
     fs::remove_file(folder.join("there/d/5")).unwrap();
     run(api, "verify d --repair", 0, "1 repaired");
     assert_eq!(tree::difference(&source, &folder.join("there/d")), "");

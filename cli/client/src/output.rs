@@ -10,7 +10,8 @@ use std::io::{ErrorKind, Write as _};
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use fluvial_base::text::is_control;
-pub use fluvial_base::text::{plain, plain_lines};
+pub use fluvial_base::text::{count, number, plain, plain_lines};
+pub use fluvial_kinds::display::human_bytes as bytes;
 use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
@@ -183,19 +184,9 @@ pub(crate) fn hide_secrets(object: &mut Value) {
     }
 }
 
-/// A size as one word, as in the hub's messages, so that the columns of a table can be split at blanks: `1.50GiB`.
-pub fn bytes(count: u64) -> String {
-    indicatif::HumanBytes(count).to_string().replace(' ', "")
-}
-
 /// A percentage, rounded down; `-` if `whole` is zero.
 pub(crate) fn percent(part: u64, whole: u64) -> String {
     (u128::from(part) * 100).checked_div(whole.into()).map_or_else(|| "-".to_owned(), |share| format!("{share}%"))
-}
-
-/// A count with the right form of its noun: `1 file`, `2 files`.
-pub fn count(number: u64, one: &str, many: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { many })
 }
 
 #[cfg(test)]
@@ -247,11 +238,5 @@ mod tests {
         });
         hide_secrets(&mut secret);
         assert_eq!(secret, json!({ "metadata": { "annotations": { "a": "b" } }, "data": { "key": "<hidden>" } }));
-    }
-
-    #[test]
-    fn counts_agree_with_their_nouns() {
-        assert_eq!(count(1, "file", "files"), "1 file");
-        assert_eq!(count(0, "file", "files"), "0 files");
     }
 }

@@ -45,8 +45,8 @@ fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
 refuses 'already exists.*placement edit nowhere' fluvial placement create nowhere --dataset numbers --cluster a
 until fluvial status | grep 'nowhere.* a: not chosen: its labels do not match'; do sleep 0.1; done
 prints 'broken.*exit code 7' fluvial status
-prints '^archive +b .* 1 +575\.09KiB +Ready' fluvial storage list
-until prints '^numbers +575\.09KiB +1 +1 +2/2 +Ready' fluvial dataset list; do sleep 0.1; done
+prints '^archive +b .* 1 +575 KiB +Ready' fluvial storage list
+until prints '^numbers +575 KiB +1 +1 +2/2 +Ready' fluvial dataset list; do sleep 0.1; done
 prints ' sync +numbers +Complete' fluvial op list
 fluvial dataset create typo --source "$PWD/sorce"
 until prints '^typo +- +- +- +0 +Failed .*sorce' fluvial dataset get typo; do sleep 0.1; done

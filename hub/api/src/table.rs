@@ -1,6 +1,6 @@
 //! ① `Table` and `PartialObjectMetadata` answers, from the columns in the table of kinds.
 
-use fluvial_kinds::display::{age, human_bytes};
+use fluvial_kinds::display::{age, fluid_bytes};
 use fluvial_kinds::readiness::{self, Server};
 use fluvial_kinds::resource::{KindInfo, PrinterColumn};
 use http::HeaderMap;
@@ -50,7 +50,7 @@ pub fn format_sizes(table: &mut Value, headers: &HeaderMap) {
         let unit = if field.contains("persecond") { "/s" } else { "" };
         for cell in table["rows"].as_array_mut().into_iter().flatten().map(|row| &mut row["cells"][at]) {
             if let Some(bytes) = cell.as_u64() {
-                *cell = json!(human_bytes(bytes) + unit);
+                *cell = json!(fluid_bytes(bytes) + unit);
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fluvial_model::datasets::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, derive_size_texts};
-use fluvial_model::display::human_bytes;
+use fluvial_model::display::fluid_bytes;
 use fluvial_model::engines;
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, VineyardRuntime};
@@ -342,7 +342,7 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         {
             let nodes =
                 u64::try_from(dataset_state.map_or(0, |dataset_state| dataset_state.workers)).unwrap_or(u64::MAX);
-            status.cache_states.insert("cacheCapacity".to_owned(), human_bytes(quota.saturating_mul(nodes)));
+            status.cache_states.insert("cacheCapacity".to_owned(), fluid_bytes(quota.saturating_mul(nodes)));
         }
     }
     derive_size_texts(&mut status);

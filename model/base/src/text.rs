@@ -1,4 +1,4 @@
-//! Escapes text from users, so that a terminal or a spreadsheet does not interpret it as commands.
+//! Text for people. Text from users is escaped, so that a terminal or a spreadsheet does not interpret it as commands.
 
 use std::fmt::Write as _;
 
@@ -45,6 +45,21 @@ pub fn printable(text: &str) -> String {
     text.char_indices().nth(MAX_LENGTH).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
 }
 
+/// A number with a comma between its groups of three digits: `4,822`.
+#[must_use]
+pub fn number(value: u64) -> String {
+    match value / 1000 {
+        0 => value.to_string(),
+        thousands => format!("{},{:03}", number(thousands), value % 1000),
+    }
+}
+
+/// A number with the right form of its noun: `1 file`, `4,822 files`.
+#[must_use]
+pub fn count(value: u64, one: &str, many: &str) -> String {
+    format!("{} {}", number(value), if value == 1 { one } else { many })
+}
+
 /// Escapes text for a CSV cell. Text that a spreadsheet would treat as a formula gets a leading apostrophe.
 #[must_use]
 pub fn csv_cell(text: &str) -> String {
@@ -65,6 +80,12 @@ mod tests {
     fn control_and_bidirectional_characters_are_escaped() {
         assert_eq!(plain("a\u{1b}\n\u{202e}\u{2066}"), r"a\u{1b}\n\u{202e}\u{2066}");
         assert_eq!(plain_lines("a\u{1b}\n\t\u{202e}"), "a\\u001b\n\t\\u202e");
+    }
+
+    #[test]
+    fn counts_are_grouped_and_agree_with_their_nouns() {
+        let counts = [0, 1, 999, 1000, 12_004_050].map(|value| count(value, "file", "files"));
+        assert_eq!(counts, ["0 files", "1 file", "999 files", "1,000 files", "12,004,050 files"]);
     }
 
     // Promise: security/csv

@@ -1,4 +1,6 @@
-//! Ages and sizes, as tables and statuses show them.
+//! Sizes, times and amounts, as commands and statuses show them. The web page writes them in the same way.
+
+use std::time::Duration;
 
 use jiff::Timestamp;
 
@@ -33,21 +35,60 @@ pub fn first_paths(paths: &[impl AsRef<str>]) -> String {
     first.join(", ") + if paths.len() > SHOWN { ", …" } else { "" }
 }
 
-/// Formats bytes in binary units, as Fluid does: `1.50GiB`.
-#[must_use]
+/// A size in the first binary unit in which it is less than `limit`.
 #[allow(clippy::cast_precision_loss, reason = "the number is for display only")]
-pub fn human_bytes(bytes: u64) -> String {
+fn in_units(bytes: u64, limit: f64) -> (f64, &'static str) {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     let mut value = bytes as f64;
     let mut unit = "B";
     for next in UNITS {
-        if value < 1024.0 {
+        if value < limit {
             break;
         }
         value /= 1024.0;
         unit = next;
     }
+    (value, unit)
+}
+
+/// A size for people: `12 B`, `63.1 KiB`, `115 MiB`.
+#[must_use]
+pub fn human_bytes(bytes: u64) -> String {
+    let (value, unit) = in_units(bytes, 1023.5);
+    let decimals = usize::from(unit != "B" && value < 99.95);
+    format!("{value:.decimals$} {unit}")
+}
+
+/// A size as Fluid writes it into statuses, where programs read it: `1.50GiB`.
+#[must_use]
+pub fn fluid_bytes(bytes: u64) -> String {
+    let (value, unit) = in_units(bytes, 1024.0);
     format!("{value:.2}{unit}")
+}
+
+/// A length of time for people: `0.3 s`, `45 s`, `12 min`, `3 h 5 min`, `4 days`.
+#[must_use]
+pub fn human_duration(duration: Duration) -> String {
+    let tenths = (duration.as_millis() + 50) / 100;
+    let seconds = (duration.as_millis() + 500) / 1000;
+    let minutes = (seconds + 30) / 60;
+    match (minutes / 60, minutes % 60) {
+        _ if tenths < 100 => format!("{}.{} s", tenths / 10, tenths % 10),
+        _ if seconds < 60 => format!("{seconds} s"),
+        (0, minutes) => format!("{minutes} min"),
+        (48.., _) => format!("{} days", (minutes + 720) / 1440),
+        (hours, 0) => format!("{hours} h"),
+        (hours, minutes) => format!("{hours} h {minutes} min"),
+    }
+}
+
+/// When something happened, for people: `just now`, `12 min ago`.
+#[must_use]
+pub fn ago(then: Timestamp, now: Timestamp) -> String {
+    match Duration::try_from(now.duration_since(then)) {
+        Ok(passed) if passed.as_secs() >= 60 => format!("{} ago", human_duration(passed)),
+        _ => "just now".to_owned(),
+    }
 }
 
 /// Reads a positive duration such as `90s`, `1h 30m`, `30d` or `2w`.
@@ -68,6 +109,18 @@ pub fn amount(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_and_times_have_about_three_digits() {
+        let sizes = [0, 1023, 1024, 64_614, 120_376_525, (1 << 30) - 1].map(human_bytes);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.0 KiB", "63.1 KiB", "115 MiB", "1.0 GiB"]);
+        assert_eq!(fluid_bytes(3 << 29), "1.50GiB");
+        let milliseconds = [260, 9960, 59_600, 3_590_000, 11_100_000, 345_600_000];
+        let times = milliseconds.map(|it| human_duration(Duration::from_millis(it)));
+        assert_eq!(times, ["0.3 s", "10 s", "1 min", "1 h", "3 h 5 min", "4 days"]);
+        let at = |second| Timestamp::from_second(second).unwrap();
+        assert_eq!([-5, 59, 600].map(|now| ago(at(0), at(now))), ["just now", "just now", "10 min ago"]);
+    }
 
     #[test]
     fn ages_read_as_in_kubectl() {

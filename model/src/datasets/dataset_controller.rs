@@ -14,7 +14,7 @@ pub use self::mounts::paused_mount;
 pub use self::removals::leaving;
 pub(crate) use self::removals::removal_problem;
 use crate::copies::{homes, versions};
-use crate::display::human_bytes;
+use crate::display::fluid_bytes;
 use crate::kinds::{CacheLocation, CacheLocationStatus, DatasetPhase, DatasetStatus};
 use crate::protocol::report::CachePhase;
 use crate::routing::availability;
@@ -144,7 +144,7 @@ pub(crate) fn derive_phase_and_sizes(status: &mut DatasetStatus, generation: i64
 /// Sets Fluid's `ufsTotal` and `fileNum` from the numeric totals.
 pub fn derive_size_texts(status: &mut DatasetStatus) {
     let known = status.root.is_some();
-    status.ufs_total = if known { human_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
+    status.ufs_total = if known { fluid_bytes(status.total_bytes) } else { "[Calculating]".to_owned() };
     status.file_num = if known { status.files.to_string() } else { "[Calculating]".to_owned() };
 }
 
@@ -160,7 +160,7 @@ pub fn cache_states<'a>(held: impl Iterator<Item = &'a CacheLocationStatus>) -> 
     let complete = held.iter().all(|s| CachePhase::parse(&s.phase) == Some(CachePhase::Ready));
     let percentage = format!("{:.1}%", fraction(cached, total, complete) * 100.0);
     let states =
-        [("cached", human_bytes(cached)), ("cacheCapacity", human_bytes(capacity)), ("cachedPercentage", percentage)];
+        [("cached", fluid_bytes(cached)), ("cacheCapacity", fluid_bytes(capacity)), ("cachedPercentage", percentage)];
     states.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
 }
 

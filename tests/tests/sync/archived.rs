@@ -21,7 +21,7 @@ fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
     run(api, &format!("storage create new --cluster a --uri s3://new {at_new} --no-check"), 0, "");
     let price = "--price-per-thousand-restores 1500";
     run(api, &format!("storage create prices --cluster a --uri s3://other {at_old} --no-check {price}"), 0, "");
-    let plan = run(api, "sync d --to new --dry-run", 0, "Archived:   2 to restore (10B): 3");
+    let plan = run(api, "sync d --to new --dry-run", 0, "Archived:   2 to restore (10 B): 3");
     assert!(plan.contains("1 added") && plan.contains("lifecycle rules of s3://old"), "{plan}");
 
     run(api, "sync d --to new --restore-archived --storage-class STANDARD_IA --name thaw", 0, "");

@@ -93,7 +93,7 @@ fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     let new = MemoryS3::start();
     old.generate("old", 52_000, key, b"1");
     name_ends(api, &old, &new);
-    run(api, "sync d --to new --path / --wait", 0, "52000 added, 50.78KiB transferred");
+    run(api, "sync d --to new --path / --wait", 0, "52000 added, 50.8 KiB transferred");
     let plan = run(api, "cutover d --to new --dry-run", 0, "must stop for about");
     assert!(plan.contains("Room:"), "{plan}");
 

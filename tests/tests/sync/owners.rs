@@ -43,7 +43,7 @@ fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
         assert_same(&source, &copy);
     }
     shell_in(&source, "chown -h 7:8 ann/diary ann/link ann/empty");
-    run(api, "sync d --to disk --keep-owners --wait", 0, " 0.00B transferred");
+    run(api, "sync d --to disk --keep-owners --wait", 0, " 0 B transferred");
     assert_same(&source, &copy);
     assert_eq!(root(), before);
 

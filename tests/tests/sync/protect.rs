@@ -38,7 +38,7 @@ fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
         run(api, &format!("{to_bucket}{mode}"), 1, "--to s3://backup/photos");
         refusal = run(api, &format!("{to_old}{mode}"), 1, "files that Fluvial did not write");
     }
-    run(api, &format!("{to_bucket}/photos --dry-run"), 0, "at most 4B to copy");
+    run(api, &format!("{to_bucket}/photos --dry-run"), 0, "at most 4 B to copy");
     let stored = "select name from datasets union select name from storages union select name from copy_rules";
     assert_eq!(column(api, stored), [""; 0]);
     assert_eq!(minio.keys("backup"), [""; 0]);

@@ -56,9 +56,9 @@ fn assert_all_copies_have_version(api: &Api, version: u64, digested: bool) {
 fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
     let store = Store::start();
     let (api, minio) = (&store.up.api, &store.minio);
-    run(api, "sync d --to one --dry-run", 0, "with --server-side, it copies up to 2.00MiB by itself");
-    run(api, "sync d --to one --server-side --dry-run", 0, "2.00MiB copied inside the store, and 0.00B through");
-    run(api, "sync d --to one --server-side --wait", 0, "3 added, 2.00MiB copied inside the store, 0.00B transferred");
+    run(api, "sync d --to one --dry-run", 0, "with --server-side, it copies up to 2.0 MiB by itself");
+    run(api, "sync d --to one --server-side --dry-run", 0, "2.0 MiB copied inside the store, and 0 B through");
+    run(api, "sync d --to one --server-side --wait", 0, "3 added, 2.0 MiB copied inside the store, 0 B transferred");
     assert_eq!(minio.get_object("one", "d/large-1"), tree::bytes(1, LARGE));
     assert_all_copies_have_version(api, 1, false);
     run(api, "dataset tag d v1", 0, "one");

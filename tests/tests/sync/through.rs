@@ -97,7 +97,7 @@ fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     api.wait_until("datamigrate", "paused", "/status/phase", |phase| phase == "Paused");
     is_open.store(true, Ordering::Relaxed);
     run(api, "op resume paused", 0, "");
-    run(api, "op wait paused", 0, "20.00MiB transferred");
+    run(api, "op wait paused", 0, "20.0 MiB transferred");
     let [wire, saved] = wire_and_saved(api, "paused");
     assert!(wire < SIZE && saved == 0, "{wire} on the wire, {saved} saved");
 }

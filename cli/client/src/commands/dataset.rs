@@ -302,6 +302,6 @@ mod tests {
             source_cluster: Some("a".to_owned()),
             ..DatasetStatus::default()
         };
-        assert_eq!(totals("d", &status), "d: 2 files, 1 directory, 3.00MiB (3145728 bytes), listed by a");
+        assert_eq!(totals("d", &status), "d: 2 files, 1 directory, 3.0 MiB (3145728 bytes), listed by a");
     }
 }

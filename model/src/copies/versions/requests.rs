@@ -7,7 +7,7 @@ use super::keeping::{Keeping, keeping};
 use super::record::switch_to;
 use super::restore_points::silently_changed_in;
 use crate::copies::claims;
-use crate::display::human_bytes;
+use crate::display::fluid_bytes;
 use crate::kinds::dataset::history::{Rollback, Version, VersionInfo};
 use crate::kinds::dataset::reference::{UnknownVersion, tag_problem};
 use crate::kinds::{Dataset, DatasetMount, DatasetStatus};
@@ -179,5 +179,5 @@ pub fn release(status: &mut DatasetStatus, now: Timestamp) -> u64 {
 
 fn show(status: &mut DatasetStatus, number: u64, now: Timestamp) {
     switch_to(status, number, now);
-    (status.ufs_total, status.file_num) = (human_bytes(status.total_bytes), status.files.to_string());
+    (status.ufs_total, status.file_num) = (fluid_bytes(status.total_bytes), status.files.to_string());
 }

@@ -77,7 +77,7 @@ mod tests {
         }
         assert_eq!(allow(&usage(60, 0), listed(0, 40)).bytes, 40);
         let refusal = allow(&usage(60, 0), listed(0, 41)).refusal.unwrap();
-        assert!(refusal.contains("\"q\" limits the namespace's storageBytes to 100.00B, and 60.00B"), "{refusal}");
+        assert!(refusal.contains("\"q\" limits the namespace's storageBytes to 100 B, and 60 B"), "{refusal}");
         assert_eq!(allow(&usage(60, 0), Request { is_listed: false, ..listed(0, 41) }), Allowance::default());
     }
 
