@@ -4700,6 +4700,11 @@ spec:
                 description: The current activity while Executing; afterwards, the reason for the outcome.
               message:
                 type: string
+              notes:
+                type: array
+                items:
+                  type: string
+                description: What else a person should know about the outcome, or can do next. Each is one sentence.
               problem:
                 type: object
                 properties:
@@ -4804,6 +4809,31 @@ spec:
                     items:
                       type: string
                     description: The first few files that failed or, if none failed, the first few that were left out.
+                  causes:
+                    type: array
+                    items:
+                      description: The entries of a report that have one cause.
+                      type: object
+                      properties:
+                        reason:
+                          description: The reason of the rows, such as `Unsupported`.
+                          type: string
+                        count:
+                          type: integer
+                          format: int64
+                        outcome:
+                          description: What has become of the entries, such as `left out`.
+                          type: string
+                        example:
+                          description: The path of the first entry, and the message about it.
+                          type: string
+                        message:
+                          type: string
+                        remedy:
+                          description: What the user can do, unless the message or an earlier cause says that.
+                          type: string
+                      x-kubernetes-preserve-unknown-fields: true
+                    description: The differences that the report names, grouped by their cause. Only the gravest few are here.
                   rowsRoot:
                     type: string
                     description: The root hash of the blocks that hold the full report.

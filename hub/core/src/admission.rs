@@ -63,8 +63,11 @@ pub fn admit<'a>(
         if is_operation(&kind.info) {
             policy::check(objects, &kind.info, object, old, origin).await?;
         }
-        let admitted =
-            if old.is_some() { Admitted::default() } else { admit_new(objects, &kind.info, object, origin).await? };
+        let admitted = if old.is_some() {
+            Admitted::default()
+        } else {
+            Box::pin(admit_new(objects, &kind.info, object, origin)).await?
+        };
         space::check(&objects.store.space(), object, old, origin)?;
         Ok(admitted)
     })

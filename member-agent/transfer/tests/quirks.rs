@@ -143,7 +143,7 @@ async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys(
         let location = minio.location_at(proxy.port, "x");
         let found = scanned(location.clone()).await.unwrap();
         assert_eq!(found.root, scanned(minio.location("x")).await.unwrap().root);
-        let summary = found.skipped.line();
+        let summary = format!("{} {}", found.skipped.line(), found.skipped.examples.join(" "));
         assert!(
             ["5 left out", "\"/\"", "\"a//b\"", "\"out\"", "\"out/\""].iter().all(|part| summary.contains(part)),
             "{summary}"

@@ -266,7 +266,7 @@ async fn random_changes_of_keys_reach_the_copy_in_full_and_in_notified_passes() 
             assert_eq!(report.files, Summary::default(), "{:?}", buckets.reported(&report.files, FileReason::Foreign));
             buckets.assert_equal();
             let account = report.account.unwrap();
-            assert_eq!((account.target, account.reservations()), (buckets.keys("new/").len() as u64, Vec::new()));
+            assert_eq!((account.target, account.is_equal()), (buckets.keys("new/").len() as u64, true));
             let scanned = scan(&at_root(buckets.new.clone()), &buckets.bench.blocks(), CancellationToken::new()).await;
             assert_eq!(report.listed_root, Some(scanned.unwrap().root));
             last = Some(report);

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::file_report::{FileReason, Summary};
+use crate::text::{count, number};
 use crate::transfer::Changes;
 
 /// What has become of an entry.
@@ -190,39 +191,52 @@ impl Account {
         self.left_out + self.failed
     }
 
-    /// Each kind of difference between the two ends, with its count. There are none if the ends are equal.
+    /// The entries in which the two ends differ. There are none if the ends are equal.
     #[must_use]
-    pub fn reservations(&self) -> Vec<String> {
-        let unexplained = self.source.abs_diff(self.sum_at_source()) + self.target.abs_diff(self.sum_at_target());
-        let directories = match self.extra_directories {
-            1 => "empty directory that only the target has",
-            _ => "empty directories that only the target has",
-        };
-        let differences = [
-            (self.failed, "that failed"),
-            (self.left_out, "left out"),
-            (self.lost_attributes, "without some of their metadata"),
-            (self.retained, "kept at the target that left the source"),
-            (self.foreign, "kept at the target that this sync did not write"),
-            (self.excluded, "kept at the target that the filter excludes"),
-            (self.extra_directories, directories),
-            (unexplained, "that could not be accounted for"),
-        ];
-        differences.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect()
+    pub const fn differences(&self) -> u64 {
+        let only_at_target = self.retained + self.foreign + self.excluded + self.extra_directories;
+        self.lacking() + self.lost_attributes + only_at_target
     }
 
-    /// A verdict such as "is up to date", followed by the reservations if there are any.
+    /// Whether the account shows that the two ends are equal.
+    #[must_use]
+    pub const fn is_equal(&self) -> bool {
+        self.differences() == 0 && self.adds_up()
+    }
+
+    /// A verdict such as "is up to date", followed by a reservation if the ends differ or the account does not add up.
     #[must_use]
     pub fn qualify(&self, verdict: &str) -> String {
-        match &self.reservations()[..] {
-            [] => verdict.to_owned(),
-            [only] => format!("{verdict}, except for {only}"),
-            [first @ .., last] => format!("{verdict}, except for {} and {last}", first.join(", ")),
+        let unexplained = self.source.abs_diff(self.sum_at_source()) + self.target.abs_diff(self.sum_at_target());
+        let entries = |number| count(number, "entry", "entries");
+        match (self.differences(), unexplained) {
+            (0, 0) => verdict.to_owned(),
+            (known, 0) => format!("{verdict}, except for {}", entries(known)),
+            (0, _) => format!("{verdict}, except for {} that could not be accounted for", entries(unexplained)),
+            (known, _) => format!("{verdict}, except for {} and {unexplained} not accounted for", entries(known)),
         }
     }
 }
 
 impl Changes {
+    /// What has happened to how many files, such as `2 added, 1 removed, 40 unchanged`. No file is counted twice, but
+    /// the locked ones.
+    #[must_use]
+    pub fn counts(&self) -> String {
+        let counts = [
+            (self.added, "added"),
+            (self.changed, "changed"),
+            (self.renamed, "renamed"),
+            (self.all_removed(), "removed"),
+            (self.compared, "found equal"),
+            (self.unchanged, "unchanged"),
+            (self.locked, "locked"),
+        ];
+        let named =
+            counts.iter().filter(|(files, _)| *files > 0).map(|(files, what)| format!("{} {what}", number(*files)));
+        named.collect::<Vec<_>>().join(", ")
+    }
+
     /// Adds the counts that concern finished work.
     pub const fn add_work(&mut self, work: &Self) {
         self.added += work.added;
@@ -277,20 +291,16 @@ mod tests {
         for (account, expected) in [
             (EQUAL, "equal"),
             (Account { equal: 2, copied: 3, removed: 7, ..EQUAL }, "equal"),
-            (Account { source: 6, left_out: 1, ..EQUAL }, "equal, except for 1 left out"),
-            (Account { equal: 4, failed: 1, outdated: 1, ..EQUAL }, "equal, except for 1 that failed"),
-            (Account { extra_directories: 1, ..EQUAL }, "equal, except for 1 empty directory that only the target has"),
-            (
-                Account { target: 7, excluded: 2, ..EQUAL },
-                "equal, except for 2 kept at the target that the filter excludes",
-            ),
+            (Account { source: 6, left_out: 1, ..EQUAL }, "equal, except for 1 entry"),
+            (Account { equal: 4, failed: 1, outdated: 1, ..EQUAL }, "equal, except for 1 entry"),
+            (Account { extra_directories: 1, ..EQUAL }, "equal, except for 1 entry"),
+            (Account { target: 7, excluded: 2, ..EQUAL }, "equal, except for 2 entries"),
             (
                 Account { target: 8, foreign: 1, retained: 2, lost_attributes: 4, ..EQUAL },
-                "equal, except for 4 without some of their metadata, 2 kept at the target that left the source and 1 kept \
-                 at the target that this sync did not write",
+                "equal, except for 7 entries",
             ),
-            (Account { source: 7, ..EQUAL }, "equal, except for 2 that could not be accounted for"),
-            (Account { target: 4, ..EQUAL }, "equal, except for 1 that could not be accounted for"),
+            (Account { source: 7, ..EQUAL }, "equal, except for 2 entries that could not be accounted for"),
+            (Account { target: 4, lost_attributes: 3, ..EQUAL }, "equal, except for 3 entries and 1 not accounted for"),
         ] {
             assert_eq!(account.qualify("equal"), expected);
             assert_eq!(account.adds_up(), !expected.contains("accounted"), "{account:?}");

@@ -4,103 +4,25 @@
 //! into pieces and stored as the link targets of a manifest. Hubs can therefore replicate and garbage-collect a report
 //! in the same way as a version.
 
+mod grouping;
+mod row;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::grouping::Causes;
+pub use self::grouping::ReportedCause;
+pub use self::row::{FileReason, ReportedFile};
 use crate::manifest::block::MAX_TARGET_BYTES;
 use crate::manifest::{BlockHash, BuildError, Entry, ReadError, RelativePath, Root, TreeBuilder, short_hash, walk};
+use crate::text::number;
 
-/// The number of example files in a summary. Together with [`MAX_EXAMPLE_BYTES`], this keeps a summary below 2 KiB.
+/// The number of example files in a summary. Together with [`MAX_EXAMPLE_BYTES`], this keeps them below 2 KiB.
 const EXAMPLES: usize = 5;
 const MAX_EXAMPLE_BYTES: usize = 360;
-
-/// Why a file is in a report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum FileReason {
-    /// The file could not be read, for example for lack of permission. For a directory, its contents are unknown.
-    Unreadable,
-    /// The object is archived, and the store must restore it before it can be read.
-    Archived,
-    /// The target does not accept the file's name, or refused to write or remove the file.
-    Refused,
-    /// The file changed during every attempt to read it.
-    Changing,
-    /// The file is missing from a copy.
-    Missing,
-    /// The file has different contents in a copy.
-    Different,
-    /// The copy that was read no longer has the file's contents in the version that is copied.
-    Lost,
-    /// A dataset cannot hold this kind of entry, or the source's options leave it out as unsupported.
-    Unsupported,
-    /// The file was removed from the source after it was listed and before it was read.
-    Vanished,
-    /// The file changed during every attempt to read it, and a rule's copy keeps what it last had at that path.
-    Busy,
-    /// The file was copied without some of its metadata.
-    MetadataDropped,
-    /// The file is at the target, but Fluvial did not write it. It stays there.
-    Foreign,
-    /// The file is at the target, and a filter excludes it. It stays there.
-    Excluded,
-    /// The file has left the source, and was not removed from the target.
-    Retained,
-    Added,
-    Changed,
-    Renamed,
-    Removed,
-    /// The target may already have the file. Only comparing the contents can tell.
-    Compared,
-    Repaired,
-}
-
-impl FileReason {
-    /// The reason with this name. `None` for a reason of a later release.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        serde_json::from_value(name.into()).ok()
-    }
-
-    /// Whether a file with this reason prevents an operation from ending as Complete.
-    #[must_use]
-    pub const fn is_failure(self) -> bool {
-        matches!(
-            self,
-            Self::Unreadable
-                | Self::Archived
-                | Self::Refused
-                | Self::Changing
-                | Self::Missing
-                | Self::Different
-                | Self::Lost
-        )
-    }
-
-    /// Whether a file with this reason is, or was, at the source and is deliberately missing from the result.
-    #[must_use]
-    pub const fn is_left_out(self) -> bool {
-        matches!(self, Self::Unsupported | Self::Vanished | Self::Busy)
-    }
-}
-
-/// One row of a report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReportedFile {
-    /// The file's path, which need not be valid in a dataset. Bytes that are not UTF-8 are escaped.
-    pub path: String,
-    pub reason: FileReason,
-    pub message: String,
-}
-
-impl ReportedFile {
-    #[must_use]
-    pub fn new(path: impl ToString, reason: FileReason, message: impl ToString) -> Self {
-        Self { path: path.to_string(), reason, message: message.to_string() }
-    }
-}
 
 /// The summary of a file report: its counts, a few examples, and where the full list is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -115,6 +37,9 @@ pub struct Summary {
     /// The first few files that failed or, if none failed, the first few that were left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<String>,
+    /// The differences that the report names, grouped by their cause. Only the gravest few are here.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<ReportedCause>,
     /// The root hash of the blocks that hold the full report.
     pub rows_root: String,
     /// A hash of the entries that a dataset cannot hold, which tells whether two reports have the same ones.
@@ -141,42 +66,53 @@ impl Summary {
         let count = self.count(FileReason::Unsupported);
         let reasons = [(format!("{:?}", FileReason::Unsupported), count)].into();
         let examples = if self.failed == 0 { self.examples.clone() } else { Vec::new() };
-        (count > 0).then(|| Self { failed: 0, left_out: count, reasons, examples, ..self.clone() })
+        let causes = self.causes.iter().filter(|cause| cause.has_reason(FileReason::Unsupported)).cloned().collect();
+        (count > 0).then(|| Self { failed: 0, left_out: count, reasons, examples, causes, ..self.clone() })
     }
 
-    /// A remark about the report for an operation's result message, starting with a separator. Empty if there is
-    /// nothing to say.
+    /// The number of rows about differences that are not among the first `shown` causes.
     #[must_use]
-    pub fn remark(&self, operation: &str) -> String {
-        let count =
-            |reason, what| Some(self.count(reason)).filter(|count| *count > 0).map(|count| format!("; {count} {what}"));
-        let mut text = self.clause();
-        text.extend(count(FileReason::MetadataDropped, "without some of their metadata"));
-        text.extend(count(FileReason::Foreign, "kept at the target that this sync did not write"));
-        if text.is_empty() { text } else { format!("{text}; see `fluvial op report {operation}`") }
+    pub fn others(&self, shown: usize) -> u64 {
+        let rows_beyond = |(name, rows): (&String, &u64)| {
+            FileReason::named(name).filter(|reason| reason.is_difference())?;
+            let causes = self.causes.iter().take(shown).filter(|cause| cause.reason == *name);
+            Some(rows.saturating_sub(causes.map(|cause| cause.count).sum()))
+        };
+        self.reasons.iter().filter_map(rows_beyond).sum()
     }
 
-    /// Like [`Self::remark`], for a message that has the counts already.
+    /// A remark for an operation's message, starting with a separator. It names a file only if one has failed, and is
+    /// empty if there is nothing to say.
     #[must_use]
-    pub fn examples(&self, operation: &str) -> String {
-        format!("{}; see `fluvial op report {operation}`", self.clause())
+    pub fn remark(&self) -> String {
+        if self.failed > 0 {
+            return format!("; {}", self.line());
+        }
+        let counts = [
+            (self.left_out, "left out"),
+            (self.count(FileReason::MetadataDropped), "without some of their metadata"),
+            (self.count(FileReason::Foreign), "only at the target"),
+        ];
+        counts
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!("; {} {what}", number(*count)))
+            .collect()
     }
 
-    fn clause(&self) -> String {
-        Some(self.line()).filter(|line| !line.is_empty()).map(|line| format!("; {line}")).unwrap_or_default()
-    }
-
-    /// One line for a status; empty if nothing failed or was left out.
+    /// One line for a status, with the counts and one example; empty if nothing failed or was left out.
     #[must_use]
     pub fn line(&self) -> String {
-        let named = |count: u64| {
-            format!("{}{}", self.examples.join(", "), if count > self.examples.len() as u64 { ", …" } else { "" })
+        let named = |count: u64, what: &str| match self.examples.first() {
+            Some(example) if count == 1 => format!("1 {what}: {example}"),
+            Some(example) => format!("{} {what}, such as {example}", number(count)),
+            None => format!("{} {what}", number(count)),
         };
         match (self.failed, self.left_out) {
             (0, 0) => String::new(),
-            (0, left_out) => format!("{left_out} left out: {}", named(left_out)),
-            (failed, 0) => format!("{failed} failed: {}", named(failed)),
-            (failed, left_out) => format!("{left_out} left out, {failed} failed: {}", named(failed)),
+            (0, left_out) => named(left_out, "left out"),
+            (failed, 0) => named(failed, "failed"),
+            (failed, left_out) => format!("{} left out, {}", number(left_out), named(failed, "failed")),
         }
     }
 
@@ -209,9 +145,11 @@ pub fn write<E: std::error::Error + 'static>(
 ) -> Result<Option<Summary>, BuildError<E>> {
     let (mut summary, mut tree) = (Summary::default(), TreeBuilder::new(sink));
     let (mut files, mut text, mut pieces) = (files.peekable(), String::new(), 0_u64);
+    let mut causes = Causes::default();
     while let Some(file) = files.next() {
         let file = file.map_err(BuildError::Sink)?;
         summary.add(&file);
+        causes.add(&file);
         text += &format!("{}\n", serde_json::json!(file));
         while text.len() >= MAX_TARGET_BYTES || (files.peek().is_none() && !text.is_empty()) {
             let target = text.drain(..text.floor_char_boundary(MAX_TARGET_BYTES)).collect();
@@ -223,7 +161,7 @@ pub fn write<E: std::error::Error + 'static>(
     if pieces == 0 {
         return Ok(None);
     }
-    Ok(Some(Summary { rows_root: tree.finish()?.root.to_string(), ..summary }))
+    Ok(Some(Summary { rows_root: tree.finish()?.root.to_string(), causes: causes.gravest(), ..summary }))
 }
 
 /// The rows of a report, in the order in which they were written. They are returned as JSON text, so that reasons from
@@ -261,7 +199,8 @@ mod tests {
             Ok::<_, Infallible>(())
         };
         let summary = write(files.iter().cloned().map(Ok), sink).unwrap().unwrap();
-        assert!(summary.line().starts_with("1 left out, 5000 failed: \"0\" (cold), "), "{}", summary.line());
+        assert_eq!(summary.line(), "1 left out, 5,000 failed, such as \"0\" (cold)");
+        assert_eq!([0, 1, 2].map(|shown| summary.others(shown)), [5001, 1, 0]);
         assert_eq!(summary.count(FileReason::Archived), 5000);
         let rows = read(summary.rows_root.parse().unwrap(), |hash| blocks.get(hash).cloned());
         assert_eq!(rows.map(|row| serde_json::from_str(&row.unwrap()).unwrap()).collect::<Vec<ReportedFile>>(), files);

@@ -13,6 +13,7 @@ use crate::copies::overlaps::{Occupant, Role};
 use crate::copies::{kept, versions};
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
+use crate::file_report::Summary;
 use crate::grants::Grants;
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
@@ -369,7 +370,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
         // A backup that read a copy also lacks the files that the scan left out, so it keeps the scan's report.
         let scan_report = if work.root.is_some() { operation.report.take() } else { None };
         operation.report = written.files.clone().or(scan_report);
-        message.extend(operation.report.as_ref().map(|report| report.remark(&inputs.operation.metadata.name)));
+        message.extend(operation.report.iter().map(Summary::remark));
         status.snapshot = Some(written.snapshot.clone());
         let plan = match &written.check_problems {
             Some(problems) if !problems.is_empty() => {

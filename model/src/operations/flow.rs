@@ -168,7 +168,7 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut known: Ste
             let why = match status.phase {
                 OperationPhase::Cancelled if is_late => "it took too long, and was stopped".to_owned(),
                 OperationPhase::Cancelled => "its operation was cancelled".to_owned(),
-                _ => format!("{}: {}", status.reason, status.message),
+                _ => format!("{}: {}", status.reason, status.full_message()),
             };
             let again = known.failures <= step.retries.unwrap_or(0) && !is_stopped(inputs.flow);
             ended(known, if again { StepPhase::Pending } else { StepPhase::Failed }, why)

@@ -355,8 +355,8 @@ fn record_version(inputs: &Inputs<'_>, status: &mut DataLoadStatus) -> String {
         }
     };
     let mut message = format!("loaded {}", roots.into_iter().map(describe).collect::<Vec<_>>().join(" and "));
-    if let Some((report, dataset)) = known.report.as_ref().filter(|it| !it.line().is_empty()).zip(inputs.dataset) {
-        message += &format!("; {}; see `fluvial dataset report {}`", report.line(), dataset.metadata.name);
+    if let Some(report) = &known.report {
+        message += &report.remark();
     }
     status.operation.report = known.report;
     message

@@ -215,7 +215,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             Ok(_) if state.action.replaces_lost_source() => Next::Continue,
             Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => cutover::passed(state, &work, &report),
             Ok(message) => {
-                let message = message + &protection::warning(state, &work);
+                protection::note_unkept_version(state, &work);
                 let reason = if mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };
                 follow::end_pass(state, OperationPhase::Complete, reason, &message)
             }

@@ -148,7 +148,7 @@ fn problem(inputs: &Inputs<'_>) -> Option<Box<OperationProblem>> {
             Some((_, run)) if run.phase == OperationPhase::Complete => None,
             Some((name, run)) => Some(Box::new(OperationProblem {
                 reason: Reason::LastRunFailed,
-                message: format!("{name}: {}", run.message),
+                message: format!("{name}: {}", run.full_message()),
                 since: earlier.map(|earlier| earlier.since).or(run.finished_time).unwrap_or(inputs.now),
             })),
             // No remaining run has a result, for example because of the history limit, so keep the earlier failure.

@@ -402,7 +402,7 @@ async fn summary(client: &Client, rule: &CopyRule) -> String {
 
 /// A clause on how a copy differs from its source, if it does.
 fn reservation(home: &Home) -> Option<String> {
-    let account = home.account.as_ref().filter(|account| !account.counts.reservations().is_empty())?;
+    let account = home.account.as_ref().filter(|account| !account.counts.is_equal())?;
     // A rule makes no pass while its copy has the version, so the account may be old.
     let matched = format!("at {:.0}, the copy {} matched its source", account.time, home.uri);
     let verdict = account.counts.qualify(&matched);

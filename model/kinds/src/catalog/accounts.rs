@@ -25,7 +25,7 @@ table! {
         counted_at: Time "When the pass ended." = account.time;
         is_equal: Integer "1 if the pass found no difference between the two ends, no later pass has stopped at changes, and the \
             copy is still `Ready`."
-            = home.state == HomeState::Ready && !account.is_outdated && account.counts.reservations().is_empty();
+            = home.state == HomeState::Ready && !account.is_outdated && account.counts.is_equal();
         at_source: Integer "The source's entries: `equal`, `copied`, `left_out` and `failed`." = account.counts.source;
         at_target: Integer "The target's entries: `equal`, `copied`, `outdated`, `excluded`, `foreign_entries` and \
             `retained`." = account.counts.target;

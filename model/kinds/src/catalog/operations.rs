@@ -66,7 +66,7 @@ table! {
         bytes_per_second: Real "Its speed." = status.progress.bytes_per_second;
         started_at: Time "When it started." = status.started_time;
         finished_at: Time "When it ended." = status.finished_time;
-        message: Text "What it is doing, or how it ended." = &status.message;
+        message: Text "What it is doing, or how it ended." = status.full_message();
         created_at: Time "When it was created." = meta.creation_timestamp;
         creator: Text "The user who created it, or its schedule or flow." = meta.creator();
         cost: Real "A migration's planned cost; null if unknown, for a dry run, and for one with several targets, \
@@ -111,7 +111,7 @@ table! {
             = follow.failures.max(status.problem.is_some().into());
         synced_at: Time "When a pass last found or made the copy equal to the source." = follow.synced_time;
         lag_seconds: Integer "How far the copy may be behind." = follow.lag_seconds;
-        message: Text "What it is doing." = &status.message;
+        message: Text "What it is doing." = status.full_message();
         problem: Text "What blocks the sync; null if nothing does." = problem(status);
         problem_since: Time "When the problem began." = status.problem.as_ref().map(|problem| problem.since);
     }

@@ -281,6 +281,9 @@ pub struct OperationStatus {
     pub reason: Reason,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// What else a person should know about the outcome, or can do next. Each is one sentence.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The problem that blocks the operation. It is cleared when the operation makes progress again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Box<OperationProblem>>,
@@ -374,6 +377,15 @@ pub struct RunsStatus {
 }
 
 impl OperationStatus {
+    /// The message with the first failed file and the notes, for a status that has no other place for them.
+    #[must_use]
+    pub fn full_message(&self) -> String {
+        let failed = self.report.iter().filter(|report| report.failed > 0).map(Summary::line);
+        let failed = failed.filter(|line| !self.message.contains(line));
+        let parts: Vec<String> = [self.message.clone()].into_iter().chain(failed).chain(self.notes.clone()).collect();
+        parts.join("; ")
+    }
+
     /// Records the problem that blocks the operation, or clears it. If one problem directly follows another, `since`
     /// keeps the time of the first.
     pub fn set_problem(&mut self, problem: Option<(Reason, &str)>, now: Timestamp) {

@@ -112,7 +112,7 @@ pub(super) fn collect(state: &mut State<'_>) {
                 task.runs = runs;
             }
             Some(OperationPhase::Failed) if let Some(status) = status => {
-                fail(task, status.reason.clone(), &status.message, version, now)
+                fail(task, status.reason.clone(), &status.full_message(), version, now)
             }
             // If `prune` cancelled the operation, it has counted the failure already.
             _ if task.retry_time.is_some() => {}

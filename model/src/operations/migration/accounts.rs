@@ -3,20 +3,21 @@
 use std::collections::BTreeMap;
 
 use super::context::State;
+use crate::file_report::FileReason;
 use crate::kinds::Home;
 use crate::kinds::dataset::CopyAccount;
 use crate::protocol::desired::MigrateWork;
 use crate::protocol::report::{MigrateReport, PassResult};
 
-/// Copies the counts, the account and the file report of a pass into the statuses. Returns the remarks to append to the
-/// result message.
-pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> String {
+/// Copies the counts, the account and the file report of a pass into the statuses, and begins its notes anew.
+pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let result = report.result.as_deref();
     let status = &mut state.status;
+    status.operation.notes.clear();
     status.changes = result.map(|result| result.changes);
     if result.is_none() && status.account.is_some() && !status.passes.estimated {
         // A follower's pass has failed before it knew anything, so the last account and its report still stand.
-        return String::new();
+        return;
     }
     status.operation.report = result.and_then(|result| result.files.clone().non_empty());
     status.source_report = None;
@@ -32,7 +33,31 @@ pub(super) fn record(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
     }
     state.status.account = account;
     keep_with_copy(state, work, report);
-    state.remarks(is_from_copy)
+    state.remarks(is_from_copy);
+    count_entries_of_directories(state);
+}
+
+/// A directory that only the target has is one row of a report, but the account counts the entries in it.
+fn count_entries_of_directories(state: &mut State<'_>) {
+    let Some((account, report)) = state.status.account.zip(state.status.operation.report.as_mut()) else { return };
+    let classes = [
+        (FileReason::Foreign, account.foreign),
+        (FileReason::Excluded, account.excluded),
+        (FileReason::Retained, account.retained),
+    ];
+    for (reason, entries) in classes {
+        let rows = report.count(reason);
+        let only = report.causes.iter_mut().find(|cause| cause.has_reason(reason) && cause.count == rows);
+        only.into_iter().for_each(|cause| cause.count = entries.max(rows));
+    }
+}
+
+/// Advises `--delete-foreign` for the entries that Fluvial did not write.
+pub(super) fn advise_exact_mirror(state: &mut State<'_>) {
+    let mut causes = state.status.operation.report.iter_mut().flat_map(|report| &mut report.causes);
+    if let Some(cause) = causes.find(|cause| cause.has_reason(FileReason::Foreign)) {
+        cause.remedy = format!("--delete-foreign removes {}", cause.pronoun());
+    }
 }
 
 /// Stores the account that [`record`] has made in the catalog entry of the pass's copy, where it outlasts the operation.

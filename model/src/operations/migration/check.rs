@@ -1,10 +1,11 @@
 //! ③ Checks copies against their manifests, and repairs damaged copies by trying each available source in turn.
 
+use fluvial_kinds::locations::is_registered;
+
 use super::context::{Inputs, Next, State, failure};
 use super::outage::name;
 use super::start::{self, Request};
 use super::{cheapest, location, preconditions, private_stores};
-use crate::account::Account;
 use crate::copies::claims::{self, Hold};
 use crate::copies::{home_state, kept};
 use crate::file_report::FileReason;
@@ -15,6 +16,7 @@ use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
 use crate::routing::route::{self, Route, Source};
 use crate::tenancy::budget::{self};
+use crate::text::number;
 use crate::transfer::{Payload, Traffic};
 use crate::uri::Uri;
 
@@ -69,19 +71,19 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
             |home: &Home| home.uri == copy.uri && home.storage == copy.storage && dataset.has_source_in(home);
         copy.result == CheckResult::Damaged && homes.iter().any(is_source)
     };
-    let line =
-        |copy: &CheckedCopy| if is_changed_source(copy) { describe_source(copy, dataset) } else { describe(copy) };
+    let line = |copy: &CheckedCopy| {
+        if is_changed_source(copy) { describe_source(copy, dataset) } else { describe(state, copy) }
+    };
     let mut message = faults_first.into_iter().map(line).collect::<Vec<_>>().join("; ");
     let losses: Vec<String> = homes.iter().filter_map(|home| describe_loss(state, dataset, home)).collect();
     message.extend(losses.iter().map(|loss| format!("; {loss}")));
-    message.extend(homes.iter().filter_map(describe_lack).map(|lack| format!("; {lack}")));
-    message.extend(homes.iter().filter_map(describe_unchecked).map(|unchecked| format!("; {unchecked}")));
+    state.status.operation.notes =
+        homes.iter().flat_map(|home| [describe_lack(home), describe_unchecked(home)]).flatten().collect();
     let has = |result| copies.iter().any(|copy| copy.result == result);
     if has(CheckResult::Damaged) {
-        message += &format!("; see `fluvial op report {}`", operation.metadata.name);
         let is_damaged = copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
         if is_damaged && !repair {
-            message += ", and run again with --repair";
+            message += "; run again with --repair";
         }
         state.fail(if is_damaged || !losses.is_empty() { Reason::Damaged } else { Reason::SourceChanged }, &message)
     } else if !losses.is_empty() {
@@ -104,18 +106,10 @@ fn named_copy(state: &State<'_>, dataset: &Dataset) -> Option<String> {
 /// What the last pass could not put into a copy. A check compares the copy only with what that pass has recorded.
 fn describe_lack(home: &Home) -> Option<String> {
     let counts = home.account.as_ref()?.counts;
-    let lacks = Account {
-        left_out: counts.left_out,
-        source: counts.left_out,
-        lost_attributes: counts.lost_attributes,
-        ..Account::default()
-    };
-    let lacks = Some(lacks.reservations()).filter(|lacks| !lacks.is_empty())?;
-    Some(format!(
-        "the last pass to {} ended with {}, which the table copy_entries lists",
-        home.uri,
-        lacks.join(" and ")
-    ))
+    let lacks = [(counts.left_out, "left out"), (counts.lost_attributes, "without some of their metadata")];
+    let lacks = lacks.iter().filter(|(entries, _)| *entries > 0);
+    let lacks: Vec<String> = lacks.map(|(entries, what)| format!("{} {what}", number(*entries))).collect();
+    (!lacks.is_empty()).then(|| format!("the last sync to {} ended with {}", home.uri, lacks.join(" and ")))
 }
 
 /// The keys that the last pass has put into a copy beside its version. A check reads only the version.
@@ -151,8 +145,10 @@ fn describe_source(copy: &CheckedCopy, dataset: &Dataset) -> String {
     )
 }
 
-pub(super) fn describe(copy: &CheckedCopy) -> String {
-    let mut text = format!("{} in {} ", copy.uri, copy.storage);
+pub(super) fn describe(state: &State<'_>, copy: &CheckedCopy) -> String {
+    // The user has never seen the name of a Storage that was registered for a location.
+    let is_unnamed = state.inputs.storages.get(&copy.storage).is_some_and(|it| is_registered(&it.metadata));
+    let mut text = if is_unnamed { format!("{} ", copy.uri) } else { format!("{} in {} ", copy.uri, copy.storage) };
     text += match copy.result {
         CheckResult::Intact => "is intact",
         CheckResult::Damaged => "is damaged",

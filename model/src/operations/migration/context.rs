@@ -323,34 +323,35 @@ impl<'a> State<'a> {
         self.known.report.clone().filter(|scan| is_from_copy && !self.copies_other_version() && scan.left_out > 0)
     }
 
-    /// The remarks for the result message: which version was copied, if it was chosen or read from a copy, and which
-    /// files were left out.
+    /// Adds a sentence to the result.
+    pub(super) fn note(&mut self, note: impl Into<String>) {
+        let note = note.into();
+        if !self.status.operation.notes.contains(&note) {
+            self.status.operation.notes.push(note);
+        }
+    }
+
+    /// Notes which version was copied, if it was chosen or read from a copy, and reports what the source has beside
+    /// that. Returns a remark for the message on the files that were left out, unless a verdict has them.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
         let left_out = self.left_out_by_scan(is_from_copy);
-        let operation = &mut self.status.operation;
-        let mut text = String::new();
         if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
             let is_rollback = self.inputs.operation.spec.version.is_empty();
-            text = format!("; this is {}", kept::label(version));
-            if is_rollback {
-                text += ", to which the dataset is rolled back";
-            }
-        } else if is_from_copy {
-            text.extend(operation.scan.iter().flat_map(|scan| &scan.remark).map(|remark| format!("; {remark}")));
+            let why = if is_rollback { ", to which the dataset is rolled back" } else { "" };
+            self.note(format!("this is {}{why}", kept::label(version)));
+        } else if is_from_copy
+            && let Some(remark) = self.status.operation.scan.as_ref().and_then(|it| it.remark.clone())
+        {
+            self.note(remark);
         }
-        if operation.report.is_none() {
-            operation.report = left_out;
-        } else if let Some(scan) = left_out.filter(|scan| operation.report.as_ref() != Some(scan)) {
-            text += &format!("; {}", scan.line());
+        let report = &mut self.status.operation.report;
+        if report.is_none() {
+            *report = left_out;
+        } else if let Some(scan) = left_out.filter(|scan| report.as_ref() != Some(scan)) {
             self.status.source_report = Some(Box::new(scan));
         }
-        let Some(report) = &operation.report else { return text };
-        let name = &self.inputs.operation.metadata.name;
-        match self.status.account {
-            // The verdict has the counts already.
-            Some(account) if account.failed == 0 && !account.reservations().is_empty() => text + &report.examples(name),
-            _ => text + &report.remark(name),
-        }
+        let report = self.status.operation.report.as_ref().filter(|_| self.status.account.is_none());
+        report.map(Summary::remark).unwrap_or_default()
     }
 
     /// Marks the copy that a failed pass has read as damaged, if its files differed from what the catalog records.

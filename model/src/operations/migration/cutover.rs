@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 use jiff::SignedDuration;
 
 use super::context::{Next, State};
-use super::{abandoned, buckets, follow, going_back, location, mirror, protection, readers, relocation, rules, start};
+use super::{
+    abandoned, accounts, buckets, follow, going_back, location, mirror, protection, readers, relocation, rules,
+};
 use crate::copies::cutover::{QUIET_SECONDS, end, exclude_reserved, is_mirror, reserved_in};
 use crate::copies::home_state;
 use crate::datasets::dataset_controller::{hold, rescan};
@@ -27,6 +29,7 @@ use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
 use crate::source_filter::literal_pattern;
+use crate::text::count;
 use crate::uri::Uri;
 
 /// The pause before each pass that may prove equality.
@@ -172,7 +175,7 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         && result.changes.is_empty()
         && state.status.passes.deadline.is_some();
     let is_equal = was_equal && state.known.root == state.status.root && result.files.count(FileReason::Vanished) == 0;
-    let done = start::describe(&result.changes);
+    let done = result.changes.counts();
     if !state.action.cutover().allow_left_out
         && let Some(why) = left_out(state, work, &result)
     {
@@ -191,8 +194,9 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
         _ if is_equal && was_held(state, work) => return switch(state, work, &result),
         Some(deadline) if now >= deadline && !was_held(state, work) => return give_up(state),
         Some(deadline) if now >= deadline => {
+            let end = if result.changes.replaced_foreign > 0 { "the copy" } else { "the source" };
             let message = format!(
-                "the source still changes after {seconds} s (last pass: {done}), so the dataset reads from it as before; \
+                "{end} still changes after {seconds} s (last pass: {done}), so the dataset reads from the source as before; \
                  stop its writers and try again"
             );
             return state.fail(Reason::SourceChanging, &message);
@@ -208,8 +212,7 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
 fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
     // An entry that has vanished is not missing. It shows a writer, for whom the next pass waits.
     if result.account().lacking() > result.files.count(FileReason::Vanished) {
-        let (line, name) = (result.files.line(), &state.inputs.operation.metadata.name);
-        return Some(format!("the source has entries that are not copied ({line}; see `fluvial op report {name}`)"));
+        return Some(format!("the source has entries that are not copied ({})", result.files.line()));
     }
     let names = reserved_names(state, work, result);
     (!names.is_empty()).then(|| {
@@ -298,11 +301,8 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     let Some((dataset, storage)) = state.inputs.dataset.zip(state.storage()) else { return Next::Continue };
     let earlier = state.home_of(work).and_then(|home| home.keeping.excluded_as_source.clone());
     let Some(ForeignPaths { mut excluded, included }) = divide(result, earlier.as_deref()) else {
-        let message = format!(
-            "the copy has too many other files to leave out of the dataset; move them away{}",
-            state.remarks(false)
-        );
-        return state.fail(Reason::ForeignFiles, &message);
+        let message = "the copy has too many other files to leave out of the dataset; move them away";
+        return state.fail(Reason::ForeignFiles, message);
     };
     let status = switched(state, dataset, storage, &work.target.uri, &excluded);
     let source = status.cutover.as_ref().map(|cutover| cutover.filtered_source(&dataset.spec.mounts));
@@ -331,52 +331,34 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     await_scan(state)
 }
 
-/// The result message of a cutover.
+/// The result message of a cutover. What the user should know beside it replaces the notes of the last pass.
 fn describe(
-    state: &State<'_>,
+    state: &mut State<'_>,
     dataset: &Dataset,
     work: &MigrateWork,
     excluded: &[String],
     included: &[String],
 ) -> String {
-    let (root, files) = (state.status.root.as_deref().unwrap_or_default(), state.known.files);
-    let (name, operation) = (&dataset.metadata.name, &state.inputs.operation.metadata.name);
-    let account = state.status.account.unwrap_or_default();
-    let examples = state.status.operation.report.as_ref().map(|report| report.line());
-    let mut notes = Vec::from_iter(examples.filter(|line| !line.is_empty()));
+    let name = &dataset.metadata.name;
+    state.status.operation.notes.clear();
+    protection::note_unkept_version(state, work);
     if !excluded.is_empty() {
-        notes.push(format!(
-            "{} paths in the copy are left out of the dataset: {}",
-            excluded.len(),
-            first_paths(excluded)
-        ));
+        let paths = count(excluded.len() as u64, "path in the copy is", "paths in the copy are");
+        state.note(format!("{paths} left out of the dataset: {}", first_paths(excluded)));
     }
     if !included.is_empty() {
-        notes.push(format!(
-            "what was written to the copy as the source is in the dataset again: {}",
-            first_paths(included)
-        ));
-    }
-    if !notes.is_empty() || !account.reservations().is_empty() {
-        notes.push(format!("see `fluvial op report {operation}`"));
+        let paths = first_paths(included);
+        state.note(format!("what was written to the copy as the source is in the dataset again: {paths}"));
     }
     if dataset.spec.mounts.iter().any(has_given_patterns) {
-        notes.push(
-            "files that the dataset's patterns leave out were not copied, and the patterns still apply".to_owned(),
-        );
+        state.note("files that the dataset's patterns leave out were not copied, and the patterns still apply");
     }
-    notes.extend(state.status.warnings.iter().map(|warning| format!("warning: {warning}")));
     if dataset.cutover().is_none() {
-        notes.push(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
+        state.note(format!("before you delete the old source, run `fluvial verify {name} --old-source`"));
     }
-    notes.push(format!("to go back: fluvial cutover {name} --undo"));
-    format!(
-        "{} ({files} files, root {root:.12}), and the dataset now reads from {}{}; {}",
-        account.qualify("source and copy are equal"),
-        work.target.uri,
-        protection::warning(state, work),
-        notes.join("; ")
-    )
+    state.note(format!("to go back, run `fluvial cutover {name} --undo`"));
+    let verdict = accounts::verdict(state, "source and copy are equal");
+    format!("the dataset now reads from {}: {verdict}", work.target.uri)
 }
 
 /// Ends a cutover that has switched the source, once a scan of the new source has updated the dataset's version. At
@@ -441,8 +423,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
         return state.wait(why);
     }
-    let (remarks, kept) = (state.remarks(true), &state.status.passes.remark);
-    let message = format!("the dataset reads from the sources in its spec again{remarks}{kept}");
+    let message = format!("the dataset reads from the sources in its spec again{}", state.status.passes.remark);
     state.finish(OperationPhase::Complete, Reason::Undone, &message)
 }
 

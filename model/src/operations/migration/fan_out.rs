@@ -115,7 +115,8 @@ impl Round<'_> {
             };
             let Some(status) = part.status.clone() else { continue };
             let own = status.operation;
-            (target.phase, target.reason, target.message) = (own.phase, own.reason, own.message);
+            target.message = own.full_message();
+            (target.phase, target.reason) = (own.phase, own.reason);
             (target.progress, target.changes, target.root) = (own.progress, status.changes, status.root);
             target.plan = status.plan.or(target.plan.take());
             if operation.follows() && target.phase.is_final() {

@@ -100,7 +100,8 @@ fn already_there(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Next 
             Err(next) => return next,
         };
         if copy.result != CheckResult::Intact {
-            return state.fail(copy.result.reason(), &format!("{}; nothing was removed", check::describe(&copy)));
+            return state
+                .fail(copy.result.reason(), &format!("{}; nothing was removed", check::describe(state, &copy)));
         }
         message += &match (copy.repaired, verify) {
             (0, MigrateVerify::Checksum) => "; all its files are listed there".to_owned(),
@@ -172,7 +173,8 @@ pub(super) fn keep_incomplete(state: &mut State<'_>, work: &MigrateWork, report:
 /// the work makes the agent remove them.
 fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
     let (reason, message) = failure(report);
-    let mut message = format!("{message}{}", accounts::record(state, work, report));
+    accounts::record(state, work, report);
+    let mut message = message.to_owned();
     if report.kept {
         dataset_of(state)?;
         add_incomplete(state, work, report)?;
@@ -202,13 +204,12 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     if totals.files == 0 && !is_superseded && rescan::expects_files(dataset) {
         return Err((Reason::SourceEmpty, UNEXPECTEDLY_EMPTY.to_owned()));
     }
-    let remarks = accounts::record(state, work, report);
+    accounts::record(state, work, report);
     let mut message = accounts::verdict(state, "the copy is complete and verified");
     if report.unchanged_bytes > 0 {
         let (unchanged, sent) = (report.unchanged_bytes, totals.bytes.saturating_sub(report.unchanged_bytes));
         message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
     }
-    message += &remarks;
     if let Some(home) = add_home(state, work)? {
         home_state::completed(home, version, now);
         let home = home.clone();
@@ -216,7 +217,7 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
         if is_superseded {
             state.record_version(report, version);
             if state.status.version.is_none() {
-                message += "; the dataset has a newer version by now, which needs another migration";
+                state.note("the dataset has a newer version by now, which needs another migration");
             }
         } else {
             state.make_current(work, report, version);

@@ -17,6 +17,7 @@ use crate::protocol::desired::{Endpoint, MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
 use crate::reason::Reason;
 use crate::routing::route::{self, Source};
+use crate::text::count;
 use crate::transfer::{Limit, Refusal};
 use crate::uri::Uri;
 
@@ -246,17 +247,17 @@ pub(super) const fn is_stale(state: &State<'_>, work: &MigrateWork) -> bool {
     work.root.is_some() && state.status.passes.source_problem.is_some()
 }
 
-/// Records whether the objects of a mirror lack their attributes after a pass. Returns a remark for the result message.
-fn note_attributes(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> &'static str {
+/// Records whether the objects of a mirror lack their attributes after a pass.
+fn note_attributes(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) {
     let has_written = report.result.as_ref().is_some_and(|result| result.changes.added + result.changes.changed > 0);
     let is_from_folder = state.storage().is_some_and(|target| cheapest::loses_attributes(state, &work.sources, target));
-    let Some(home) = state.home_of(work) else { return "" };
+    let Some(home) = state.home_of(work) else { return };
     if is_from_folder && has_written {
         home.keeping.lacks_attributes = true;
-        return "; warning: the objects were written from a copy in a folder, without content types, metadata and tags";
+        return state
+            .note("the objects were written from a copy in a folder, without content types, metadata and tags");
     }
     home.keeping.lacks_attributes &= work.root.is_some() || report.phase != MigratePhase::Done;
-    ""
 }
 
 /// Records the result of a pass in the mirror's catalog entry. Returns the result message, or a failure reason and
@@ -268,20 +269,17 @@ pub(super) fn ended(
 ) -> Result<String, (Reason, String)> {
     let (now, spec) = (state.inputs.now, &state.inputs.operation.spec);
     let is_complete = report.phase == MigratePhase::Done;
-    let mut remarks = accounts::record(state, work, report);
+    accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
+    rules::remarks(&result.changes).into_iter().for_each(|remark| state.note(remark));
     if result.has_rewrites && work.root.is_none() {
-        done += "; warning: files had other bytes than in the copy, but the same size and time";
-    }
-    if result.changes.replaced_foreign + result.changes.taken_over > 0 && !remarks.contains("op report") {
-        done += &format!("; see `fluvial op report {}`", state.inputs.operation.metadata.name);
+        state.note("files had other bytes than in the copy, but the same size and time");
     }
     // One file, or a source that only adds files, may share its target with the copies of other sources.
     let may_share = spec.no_delete || result.account().source <= 1;
     let is_advisable = location_sync::applies(state.inputs.operation) && !spec.delete_foreign && !may_share;
-    if result.account().foreign > 0 && is_advisable {
-        remarks += "; --delete-foreign removes the files that the source lacks";
+    if is_advisable {
+        accounts::advise_exact_mirror(state);
     }
     // With `maxDelete`, an agent treats a missing prefix as empty, so the hub must check for an empty source itself.
     let had_files =
@@ -294,7 +292,7 @@ pub(super) fn ended(
     // copy.
     let may_be_behind = is_stale(state, work) || (options.allow_stale && !spec.version.is_empty());
     let unselected = selection::refusal(state, work, report).filter(|_| is_complete);
-    done += note_attributes(state, work, report);
+    note_attributes(state, work, report);
     protection::ended(state, work, report);
     let version = report.version.as_ref().map(|version| match state.home_of(work) {
         Some(_) if is_complete => state.share_root(work, report, version),
@@ -318,40 +316,34 @@ pub(super) fn ended(
             if version.totals.files == 0 && expects_files {
                 // The source's volume may be unmounted, so the empty version does not become the current one.
                 state.record_version(report, version);
-                return Ok(format!("the source has no files, so nothing was copied to {}{remarks}", work.target.uri));
+                return Ok(format!("the source has no files, so nothing was copied to {}", work.target.uri));
             }
             if state.is_superseded(work, report) {
                 state.record_version(report, version);
-                let since = if state.status.version.is_none() { "; the source has changed again since" } else { "" };
-                return Ok(format!(
-                    "{} {}: {done}{remarks}{since}",
-                    work.target.uri,
-                    accounts::verdict(state, "is synced")
-                ));
+                if state.status.version.is_none() {
+                    state.note("the source has changed again since");
+                }
+                return Ok(format!("{} {}", work.target.uri, accounts::verdict(state, "is synced")));
             }
             state.make_current(work, report, version);
             let outcome =
                 if may_be_behind { "is synced from a copy, and may be behind the source" } else { "is up to date" };
             let outcome = accounts::verdict(state, outcome);
-            let is_empty = version.totals.files == 0 && result.account().source == 0;
-            let emptiness = if is_empty { "; the source has no files, or its filter selects none" } else { "" };
-            return Ok(format!("{} {outcome}: {done}{remarks}{emptiness}", work.target.uri));
+            if version.totals.files == 0 && result.account().source == 0 {
+                state.note("the source has no files, or its filter selects none");
+            }
+            return Ok(format!("{} {outcome}", work.target.uri));
         }
         Some(version) => home_state::left_unfinished(home, version, now),
         None => interrupt_mirror(state, work, report.kept),
     }
-    let (reason, message) = why_incomplete(state, work, report, &done);
-    let message = message + &remarks + &state.blame_source(work, &reason);
+    let (reason, message) = why_incomplete(state, work, report);
+    let message = message + &state.blame_source(work, &reason);
     Err((reason, message))
 }
 
-/// Why a pass has not brought its target up to date. `done` describes what the pass has changed.
-pub(super) fn why_incomplete(
-    state: &State<'_>,
-    work: &MigrateWork,
-    report: &MigrateReport,
-    done: &str,
-) -> (Reason, String) {
+/// Why a pass has not brought its target up to date.
+pub(super) fn why_incomplete(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> (Reason, String) {
     let result = report.result.as_deref().cloned().unwrap_or_default();
     let broken = if let Task::Mirror { rules, .. } = work.task() { *rules } else { rules::of(state) };
     let stopped = |effect: &str| {
@@ -366,7 +358,10 @@ pub(super) fn why_incomplete(
             stopped("the remaining removals were stopped")
         }
         (Some(Limit::DeletionsAfterCopying), _) => stopped("nothing was removed"),
-        (None, (Reason::Incomplete, message)) => (Reason::Incomplete, format!("{message}: {done}")),
+        (None, (Reason::Incomplete, _)) if result.files.failed > 0 => {
+            let entries = count(result.files.failed, "entry", "entries");
+            (Reason::Incomplete, format!("{entries} could not be copied to {}", work.target.uri))
+        }
         (_, (reason, message)) => (reason, message.to_owned()),
     }
 }

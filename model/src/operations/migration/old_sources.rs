@@ -14,6 +14,7 @@ use crate::protocol::features;
 use crate::protocol::report::{MigrateReport, PassResult};
 use crate::reason::Reason;
 use crate::routing::route::{self, Route};
+use crate::text::{count, number};
 use crate::transfer::{Changes, MirrorRules};
 use crate::uri::redacted;
 
@@ -120,7 +121,7 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
     let Changes { added, changed, removed, compared, unchanged, .. } = result.changes;
     (state.status.changes, state.status.operation.report) = (Some(result.changes), result.files.clone().non_empty());
     let (source, time, name) = (names(dataset), cutover.time, &state.inputs.operation.metadata.name);
-    let remark = result.files.remark(name);
+    let remark = result.files.remark();
     let account = Account::of_report(compared + unchanged, &result.files);
     let allowed = recorded(&state.known, cutover).left_out;
     let left_out = LeftOutEntries::of(&result.files);
@@ -146,9 +147,9 @@ fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result:
         );
         state.fail(Reason::LeftOut, &message)
     } else {
+        let files = count(account.equal, "file", "files");
         let verdict = account.qualify(&format!("is as it was cut over at {time:.0}"));
-        let message =
-            format!("the old source {source} {verdict} ({} files, {compared} of them read){remark}", account.equal);
+        let message = format!("the old source {source} {verdict} ({files}, {} of them read)", number(compared));
         state.finish(OperationPhase::Complete, Reason::Verified, &message)
     }
 }

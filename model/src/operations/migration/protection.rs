@@ -92,21 +92,20 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     }
 }
 
-/// A warning for the result message, if the mirror had a tagged version before this step and no copy keeps that version
-/// now.
-pub(super) fn warning(state: &State<'_>, work: &MigrateWork) -> String {
+/// Says so in the result if the mirror had a tagged version before this step, and no copy keeps that version now.
+pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
     let mut before = state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     let storage = state.inputs.operation.target();
     let mirror = before.find(|home| home.uri == work.target.uri.to_string() && Some(&*home.storage) == storage);
-    let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return String::new() };
+    let Some((mirror, dataset)) = mirror.zip(state.dataset()) else { return };
     let tagged = state.known.versions.iter().filter(|it| !it.tags.is_empty());
     let mut had = tagged.filter(|it| mirror.root == it.root || mirror.kept.contains(&it.root));
     let warning = had.find_map(|version| match keeping(&dataset, version) {
-        Keeping::NotKept(why) => Some(format!("; {} is not kept, because {why}", kept::label(version))),
+        Keeping::NotKept(why) => Some(format!("{} is not kept, because {why}", kept::label(version))),
         Keeping::Pending(why) if state.known.homes.iter().any(|it| may_have_files_of(&state.known, it, version)) => {
-            Some(format!("; {} is not kept so far: {why}", kept::label(version)))
+            Some(format!("{} is not kept so far: {why}", kept::label(version)))
         }
         _ => None,
     });
-    warning.unwrap_or_default()
+    warning.into_iter().for_each(|warning| state.note(warning));
 }

@@ -10,6 +10,7 @@ use crate::kinds::MigrateAction;
 use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
 use crate::reason::Reason;
+use crate::text::{count, number};
 use crate::transfer::{Changes, MirrorRules, Refusal};
 
 /// The advice that messages give about files in tables that Fluvial did not write.
@@ -106,10 +107,10 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
     let together = rules.with_recent(plan);
     let needed = plan.all_removed().max(together.removed);
     let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
-        let what = format!(
-            "{removed} of the copy's {previous_files} files have left the source{when}, which is more than {limit}"
-        );
-        (Reason::TooManyDeletions, format!("{what}; to remove them, use --max-delete {needed}"))
+        let (files, of) = (number(*removed), count(*previous_files, "file", "files"));
+        let what = format!("{files} of the copy's {of} have left the source{when}, which is more than {limit}");
+        let earlier = if needed > *removed { ", which counts the removals of the last hours too" } else { "" };
+        (Reason::TooManyDeletions, format!("{what}; to remove them, use --max-delete {needed}{earlier}"))
     };
     match refusal {
         Refusal::EmptySource => {
@@ -145,24 +146,26 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
     }
 }
 
-/// Remarks for a result message about files that Fluvial did not write, and about postponed removals. Each starts with
-/// a separator.
-pub(super) fn remarks(done: &Changes) -> String {
-    let counts = [
-        (done.replaced_foreign, "replaced that Fluvial did not write"),
-        (done.taken_over, "taken over that Fluvial did not write"),
-        (done.held_back, "not removed until every file is copied"),
-        (done.removed_foreign, "that Fluvial did not write removed"),
-    ];
-    counted(counts) + &table_remarks(done)
+/// Notes for a result about files that Fluvial did not write, and about postponed removals.
+pub(super) fn remarks(done: &Changes) -> Vec<String> {
+    let held_back = format!("{} will be removed once every file is copied", count(done.held_back, "file", "files"));
+    let steps =
+        [("replaced", done.replaced_foreign), ("removed", done.removed_foreign), ("took over", done.taken_over)];
+    let mut remarks = Vec::from_iter(of_others("the sync", steps));
+    remarks.extend((done.held_back > 0).then_some(held_back));
+    remarks.extend(table_remarks(done));
+    remarks
 }
 
-fn counted<'a>(counts: impl IntoIterator<Item = (u64, &'a str)>) -> String {
-    counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("; {count} {what}")).collect()
+/// A sentence on what happens to how many files that are somebody else's.
+fn of_others(start: &str, steps: [(&str, u64); 3]) -> Option<String> {
+    let steps = steps.iter().filter(|(_, files)| *files > 0);
+    let parts: Vec<String> = steps.map(|(verb, files)| format!("{verb} {}", count(*files, "file", "files"))).collect();
+    (!parts.is_empty()).then(|| format!("{start} {} that Fluvial did not write", parts.join(" and ")))
 }
 
 /// Remarks for a result or a plan about tables that need the user's attention.
-fn table_remarks(changes: &Changes) -> String {
+fn table_remarks(changes: &Changes) -> Vec<String> {
     let needed = changes.removed + changes.doubtful;
     let doubtful =
         format!("files have left tables at the source and stay in the copy until a sync has --max-delete {needed}");
@@ -172,22 +175,26 @@ fn table_remarks(changes: &Changes) -> String {
         "files that Fluvial did not write are inside tables or marked directories, where readers see them: {DELETE_FOREIGN}"
     );
     let of_others = if changes.stopped_tables > 0 {
-        (changes.stopped_tables, &*stopped)
+        (changes.stopped_tables, stopped)
     } else {
-        (changes.foreign_in_tables, &*foreign)
+        (changes.foreign_in_tables, foreign)
     };
-    counted([(changes.doubtful, &*doubtful), of_others])
+    let all = [(changes.doubtful, doubtful), of_others].into_iter().filter(|(files, _)| *files > 0);
+    all.map(|(files, what)| format!("{} {what}", number(files))).collect()
 }
 
 /// Like [`remarks`], for a plan. `failed` is the number of files that are already known to fail.
-pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> String {
-    let counts = [
-        (plan.replaced_foreign, "would be replaced that Fluvial did not write"),
-        (plan.taken_over, "that Fluvial did not write would be taken over if equal, or else replaced"),
-        (if failed > 0 { plan.removed } else { 0 }, "would not be removed until every file is copied"),
-        (plan.removed_foreign, "that Fluvial did not write would be removed"),
+pub(super) fn plan_remarks(plan: &Changes, failed: u64) -> Vec<String> {
+    let held_back = format!("{} would not be removed until every file is copied", count(plan.removed, "file", "files"));
+    let steps = [
+        ("replace", plan.replaced_foreign),
+        ("remove", plan.removed_foreign),
+        ("compare, and then take over or replace,", plan.taken_over),
     ];
-    counted(counts) + &table_remarks(plan)
+    let mut remarks = Vec::from_iter(of_others("the real run would", steps));
+    remarks.extend((failed > 0 && plan.removed > 0).then_some(held_back));
+    remarks.extend(table_remarks(plan));
+    remarks
 }
 
 /// Names the first tables that cannot be relocated, and why.

@@ -124,7 +124,7 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
         CheckResult::NotChecked => Some("choose another copy with --to".to_owned()),
     };
     if let Some(advice) = advice {
-        let message = format!("{}; the dataset's source is unchanged: {advice}", check::describe(&checked));
+        let message = format!("{}; the dataset's source is unchanged: {advice}", check::describe(state, &checked));
         return Err(state.fail(checked.result.reason(), &message));
     }
     let excluded = state.status.excluded.as_ref().map_or(0, Vec::len) as u64;
@@ -142,7 +142,6 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
     }
     if !remark.is_empty() {
         state.status.operation.report = losses().next().cloned().or(checked.report);
-        remark += &format!("; see `fluvial op report {name}`");
     }
     Ok(remark)
 }

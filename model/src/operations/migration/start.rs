@@ -244,7 +244,7 @@ fn finish_dry_run(
         message += &state.record_dry_run_refusal(reason, why);
     } else if let (Task::Mirror { .. }, Some(changes)) = (&request.task, &estimate) {
         let failed = state.status.operation.report.as_ref().map_or(0, |report| report.failed);
-        message += &rules::plan_remarks(changes, failed);
+        message.extend(rules::plan_remarks(changes, failed).iter().map(|remark| format!("; {remark}")));
     }
     state.finish(OperationPhase::Complete, Reason::DryRun, &message)
 }
@@ -286,32 +286,6 @@ pub(super) fn estimated(state: &mut State<'_>, report: &MigrateReport) -> Next {
     state.status.changes = report.result.as_ref().map(|result| result.changes);
     state.status.operation.report = report.result.as_ref().and_then(|result| result.files.clone().non_empty());
     Next::Continue
-}
-
-/// What a pass has done, in a few words.
-pub(super) fn describe(changes: &Changes) -> String {
-    let Changes { added, changed, renamed, removed, compared, unchanged, bytes, .. } = *changes;
-    let counts = [
-        (added, "added"),
-        (changed, "changed"),
-        (renamed, "renamed"),
-        (removed, "removed"),
-        (compared, "found equal"),
-        (unchanged, "unchanged"),
-        (changes.locked, "locked"),
-    ];
-    let counts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}, "));
-    let inside = match changes.server_side {
-        0 => String::new(),
-        inside => format!("{} copied inside the store, ", human_bytes(inside)),
-    };
-    let transferred = human_bytes(bytes.saturating_sub(changes.server_side));
-    let on_wire = match (changes.wire_bytes, changes.saved_bytes) {
-        (0, _) => String::new(),
-        (wire, 0) => format!(" ({} on the wire)", human_bytes(wire)),
-        (wire, saved) => format!(" ({} on the wire, {} saved)", human_bytes(wire), human_bytes(saved)),
-    };
-    format!("{}{inside}{transferred} transferred{on_wire}", counts.collect::<String>())
 }
 
 fn lacks_room(state: &State<'_>, Request { target, uri, .. }: &Request<'_>) -> Option<String> {

@@ -538,7 +538,7 @@ fn copy_of_a_replaced_source_does_not_become_the_current_version() {
     let status = world.dataset.status.as_mut().unwrap();
     (status.root, status.homes) = (Some("new".into()), vec![home("current", "new"), home("outdated", "older")]);
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("old"))));
-    assert!(next.status.operation.message.contains("has a newer version"), "{}", next.status.operation.message);
+    assert!(next.status.operation.notes[0].contains("has a newer version"), "{:?}", next.status.operation.notes);
     let DatasetStatus { homes, root, .. } = next.dataset.unwrap();
     let states: Vec<_> = homes.iter().map(|home| home.state).collect();
     assert_eq!(

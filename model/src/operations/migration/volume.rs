@@ -7,7 +7,6 @@ use super::context::{Next, State};
 use super::start::{self, Request};
 use super::{accounts, external, location, mirror, rules};
 use crate::datasets::dataset_controller::rescan;
-use crate::file_report::FileReason;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::protocol::desired::{MigrateWork, Task};
 use crate::protocol::report::{MigratePhase, MigrateReport};
@@ -71,12 +70,12 @@ pub(super) fn lists_for_itself(state: &State<'_>, dataset: &Dataset) -> bool {
 
 /// Ends the operation with the result of its pass. The files that a failed pass has copied stay in the claim.
 pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
-    let remarks = accounts::record(state, work, report);
+    accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    let mut done = start::describe(&result.changes) + &rules::remarks(&result.changes);
+    rules::remarks(&result.changes).into_iter().for_each(|remark| state.note(remark));
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
-        let (reason, message) = mirror::why_incomplete(state, work, report, &done);
-        return state.fail(reason, &(message + &remarks));
+        let (reason, message) = mirror::why_incomplete(state, work, report);
+        return state.fail(reason, &message);
     };
     let expects_files = state.inputs.dataset.is_some_and(rescan::expects_files) && state.status.version.is_none();
     if version.totals.files == 0
@@ -86,9 +85,7 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     {
         return state.fail(Reason::SourceEmpty, &format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty"));
     }
-    if result.files.count(FileReason::Foreign) > 0 {
-        done += "; the claim also has entries that the source lacks, which a sync with --delete-foreign removes";
-    }
+    accounts::advise_exact_mirror(state);
     state.status.root = Some(version.root.clone());
     let (reason, outcome) = if mirror::is_stale(state, work) {
         (Reason::SyncedFromCopy, "is synced from a copy, and may be behind the source")
@@ -96,6 +93,6 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         (Reason::Synced, "is synced")
     };
     let outcome = accounts::verdict(state, outcome);
-    let message = format!("{} in cluster {cluster} {outcome}: {done}{remarks}", work.target.uri);
+    let message = format!("{} in cluster {cluster} {outcome}", work.target.uri);
     state.finish(OperationPhase::Complete, reason, &message)
 }

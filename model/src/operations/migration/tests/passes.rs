@@ -51,7 +51,7 @@ impl Run {
         self.assigned = next.assignment;
         self.world.dataset.status = next.dataset.or(self.world.dataset.status.take());
         let status = &self.world.operation.status.insert(next.status).operation;
-        (status.phase, format!("{}: {}", status.reason, status.message))
+        (status.phase, format!("{}: {}", status.reason, status.full_message()))
     }
 
     fn wait(&mut self, seconds: i64) -> OperationPhase {
@@ -284,8 +284,11 @@ fn cut_over(result: &PassResult, allow_left_out: bool) -> (Run, String) {
 #[test]
 fn a_cutover_names_the_tables_that_point_at_the_old_place() {
     let result = PassResult { iceberg_tables: vec!["db/events".into()], ..PassResult::default() };
-    let (_, message) = cut_over(&result, false);
-    assert!(message.contains("Iceberg tables in \"db/events\"") && message.contains("--relocate-tables"), "{message}");
+    let warnings = cut_over(&result, false).0.world.operation.status.unwrap().warnings.concat();
+    assert!(
+        warnings.contains("Iceberg tables in \"db/events\"") && warnings.contains("--relocate-tables"),
+        "{warnings}"
+    );
     assert!(!cut_over(&PassResult::default(), false).1.contains("Iceberg"));
 }
 
@@ -302,7 +305,8 @@ fn a_cutover_warns_of_absolute_paths_in_delta_logs_and_reads_them_only_before_it
     assert_eq!(run.work().relocation(), None);
     let (phase, message) = run.step(Some(passed("full", Changes::default())));
     assert_eq!(phase, OperationPhase::Complete, "{message}");
-    assert!(message.contains("still need the old place: \"clone\" (why)"), "{message}");
+    let warnings = &run.world.operation.status.as_ref().unwrap().warnings;
+    assert!(warnings.concat().contains("still need the old place: \"clone\" (why)"), "{warnings:?}");
 }
 
 // Promise: sync/left-out

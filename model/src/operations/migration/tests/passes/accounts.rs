@@ -4,7 +4,7 @@ use super::*;
 use crate::account::Account;
 use crate::file_report::Summary;
 
-const LOSSY: &str = "except for 2 without some of their metadata";
+const LOSSY: &str = "except for 2 entries";
 
 fn with_lost_tags() -> PassResult {
     let reasons = [("MetadataDropped".to_owned(), 2)].into();
@@ -30,25 +30,19 @@ fn ending_with(result: PassResult) -> Option<MigrateReport> {
 #[test]
 fn syncs_migrations_and_cutovers_state_their_reservations_and_keep_the_account_with_the_copy() {
     for (mode, verdict) in [(MigrateMode::Sync, "is up to date"), (MigrateMode::Copy, "is complete and verified")] {
-        for (result, reservation) in [(with_lost_tags(), LOSSY), (leaving_out(1, ""), "except for 1 left out")] {
+        for (result, reservation) in [(with_lost_tags(), LOSSY), (leaving_out(1, ""), "except for 1 entry")] {
             let mut run = Run::new(mode);
             run.step(None);
             let (phase, message) = run.step(ending_with(result.clone()));
             assert_eq!(phase, OperationPhase::Complete);
-            assert!(
-                message.contains(&format!("{verdict}, {reservation}")) && message.contains("op report"),
-                "{message}"
-            );
+            assert!(message.ends_with(&format!("{verdict}, {reservation}")), "{message}");
             let kept = run.known().homes[0].account.clone().unwrap();
             assert_eq!((kept.counts, kept.rows_root), (result.account(), result.files.rows_root));
         }
     }
     let (_, message) = cut_over(&with_lost_tags(), false);
-    assert!(
-        message.contains(&format!("source and copy are equal, {LOSSY}")) && message.contains("op report"),
-        "{message}"
-    );
-    assert!(cut_over(&PassResult::default(), false).1.contains("source and copy are equal ("));
+    assert!(message.contains(&format!("source and copy are equal, {LOSSY}")), "{message}");
+    assert!(cut_over(&PassResult::default(), false).1.contains("source and copy are equal;"));
 }
 
 #[test]

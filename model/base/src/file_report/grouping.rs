@@ -1,0 +1,174 @@
+//! Groups the rows of a report by their cause, so that a person reads each cause once.
+//!
+//! The groups are only shown. No decision depends on them, so they may go by the wording of the rows' messages.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::row::{FileReason, ReportedFile};
+use crate::text::{number, plain};
+
+/// How many causes a summary keeps, and how many are counted to find them.
+const KEPT: usize = 6;
+const COUNTED: usize = 200;
+const MAX_PATH_BYTES: usize = 160;
+const MAX_MESSAGE_BYTES: usize = 280;
+
+/// The entries of a report that have one cause.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ReportedCause {
+    /// The reason of the rows, such as `Unsupported`.
+    pub reason: String,
+    pub count: u64,
+    /// What has become of the entries, such as `left out`.
+    pub outcome: String,
+    /// The path of the first entry, and the message about it.
+    pub example: String,
+    pub message: String,
+    /// What the user can do, unless the message or an earlier cause says that.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub remedy: String,
+}
+
+impl ReportedCause {
+    #[must_use]
+    pub fn has_reason(&self, reason: FileReason) -> bool {
+        FileReason::named(&self.reason) == Some(reason)
+    }
+
+    /// The pronoun for the entries, in a remedy.
+    #[must_use]
+    pub const fn pronoun(&self) -> &'static str {
+        if self.count == 1 { "it" } else { "them" }
+    }
+
+    fn usual_remedy(&self, reason: FileReason) -> String {
+        let them = self.pronoun();
+        match reason {
+            _ if self.message.contains("; ") => String::new(),
+            FileReason::Unreadable => format!("make {them} readable, or exclude {them}"),
+            FileReason::Refused => format!("clear the cause, or exclude {them}"),
+            FileReason::Changing => format!("try again when nothing writes to {them}"),
+            FileReason::Unsupported => format!("exclude {them} to end this report"),
+            _ => String::new(),
+        }
+    }
+}
+
+/// Such as `38 left out, such as "run/app.sock" (it is a socket)`, followed by the remedy.
+impl fmt::Display for ReportedCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let joint = if self.count == 1 { ":" } else { ", such as" };
+        write!(f, "{} {}{joint} \"{}\"", number(self.count), plain(&self.outcome), plain(&self.example))?;
+        if !self.message.is_empty() {
+            write!(f, " ({})", plain(&self.message))?;
+        }
+        if !self.remedy.is_empty() {
+            write!(f, "; {}", plain(&self.remedy))?;
+        }
+        Ok(())
+    }
+}
+
+/// The causes of the rows so far.
+#[derive(Default)]
+pub(super) struct Causes(BTreeMap<(FileReason, String), ReportedCause>);
+
+impl Causes {
+    pub(super) fn add(&mut self, file: &ReportedFile) {
+        let Some(outcome) = file.reason.outcome() else { return };
+        let key = (file.reason, without_particulars(&file.message));
+        if let Some(cause) = self.0.get_mut(&key) {
+            cause.count += 1;
+        } else if self.0.len() < COUNTED {
+            let cause = ReportedCause {
+                reason: format!("{:?}", file.reason),
+                count: 1,
+                outcome: outcome.to_owned(),
+                example: shortened(&file.path, MAX_PATH_BYTES),
+                message: shortened(&file.message, MAX_MESSAGE_BYTES),
+                remedy: String::new(),
+            };
+            self.0.insert(key, cause);
+        }
+    }
+
+    /// The causes that matter most: failures first, then what is left out, and among those the commonest.
+    pub(super) fn gravest(self) -> Vec<ReportedCause> {
+        let mut all: Vec<_> = self.0.into_iter().map(|((reason, _), cause)| (reason, cause)).collect();
+        all.sort_by_key(|(reason, cause)| (!reason.is_failure(), !reason.is_left_out(), Reverse(cause.count)));
+        all.truncate(KEPT);
+        let mut advised = Vec::new();
+        for (reason, cause) in &mut all {
+            if !advised.contains(reason) {
+                cause.remedy = cause.usual_remedy(*reason);
+                advised.extend((!cause.remedy.is_empty()).then_some(*reason));
+            }
+        }
+        all.into_iter().map(|(_, cause)| cause).collect()
+    }
+}
+
+/// A message without its quoted names and its numbers, in which the rows of one cause differ.
+fn without_particulars(message: &str) -> String {
+    let mut rest = message.chars();
+    let mut general = String::new();
+    let mut is_quoted = false;
+    while let Some(next) = rest.next() {
+        match next {
+            '\\' if is_quoted => _ = rest.next(),
+            '"' => is_quoted = !is_quoted,
+            _ if is_quoted || next.is_ascii_digit() => {}
+            _ => general.push(next),
+        }
+    }
+    shortened(&general, MAX_MESSAGE_BYTES)
+}
+
+fn shortened(text: &str, limit: usize) -> String {
+    if text.len() <= limit { text.to_owned() } else { format!("{}…", &text[..text.floor_char_boundary(limit)]) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(files: impl IntoIterator<Item = ReportedFile>) -> Vec<String> {
+        let mut causes = Causes::default();
+        files.into_iter().for_each(|file| causes.add(&file));
+        causes.gravest().iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn each_cause_is_given_once_and_each_remedy_too() {
+        let link = |n| ReportedFile::new(n, FileReason::Unsupported, format!("it points to {:?}", format!("a\"{n}")));
+        let others = [
+            ReportedFile::new("new", FileReason::Added, ""),
+            ReportedFile::new("pipe\n", FileReason::Unsupported, "it is a fifo"),
+            ReportedFile::new("theirs", FileReason::Foreign, ""),
+            ReportedFile::new("secret", FileReason::Unreadable, "it is closed"),
+        ];
+        assert_eq!(
+            lines((0..1200).map(link).chain(others)),
+            [
+                r#"1 failed: "secret" (it is closed); make it readable, or exclude it"#,
+                r#"1,200 left out, such as "0" (it points to "a\"0"); exclude them to end this report"#,
+                r#"1 left out: "pipe\n" (it is a fifo)"#,
+                r#"1 only at the target: "theirs""#,
+            ]
+        );
+    }
+
+    #[test]
+    fn the_causes_are_bounded_whatever_the_rows_say() {
+        let file = |n: usize| ReportedFile::new("é".repeat(500), FileReason::Refused, "x".repeat(n));
+        let all = lines((1..2000).map(file));
+        assert_eq!(all.len(), KEPT);
+        assert!(all.iter().all(|line| line.len() < MAX_PATH_BYTES + MAX_MESSAGE_BYTES + 100), "{all:?}");
+    }
+}
