@@ -49,6 +49,30 @@ fn without_tags(minio: &Minio) -> (Proxy, Arc<AtomicBool>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pass_names_its_changes_only_on_request_and_only_once() {
+    let bench = Bench::new();
+    let source = bench.path("source");
+    let target = bench.path("target");
+    let pass = async |previous: Option<&CopyReport>, names_changes| {
+        let job = CopyJob { names_changes, ..mirror(&local(&source), &local(&target), previous) };
+        copy(job, bench.context()).await.unwrap()
+    };
+    ["edited", "gone", "old", "same"].into_iter().for_each(|name| write(&source, name, name.as_bytes(), 0o644, 1));
+    let first = pass(None, false).await;
+    assert!(first.files.reasons.is_empty(), "{:?}", first.files);
+
+    write(&source, "edited", b"other contents", 0o644, 2);
+    write(&source, "deep/added", b"more contents than any", 0o644, 3);
+    fs::remove_file(source.join("gone")).unwrap();
+    fs::rename(source.join("old"), source.join("new")).unwrap();
+    let second = pass(Some(&first), true).await;
+    let once = ["Added", "Changed", "Removed", "Renamed"].map(|reason| (reason.to_owned(), 1));
+    assert_eq!(second.files.reasons, once.into());
+    assert!(account(&second).is_equal());
+    assert!(pass(Some(&second), true).await.files.reasons.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pass_that_only_removes_first_counts_the_target_afterwards() {
     let minio = Minio::start();
     let bench = Bench::new();

@@ -221,6 +221,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         probes: _,
         describes_buckets: _,
         samples: _,
+        names_changes: _,
         compared_versions: _,
         copies_while_listing: _,
         takes_all_keys: _,

@@ -69,6 +69,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         keeps_owners,
         keeps_locks,
         copies_while_listing,
+        names_changes,
         samples,
         takes_all_keys,
         number: _,
@@ -97,6 +98,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     job.keeps_locks = keeps_locks;
     job.takes_all_keys = takes_all_keys;
     job.copies_while_listing = copies_while_listing;
+    job.names_changes = names_changes;
     job.sampler = samples.then_some(relay::encoded_size);
 }
 

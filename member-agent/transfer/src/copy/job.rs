@@ -126,6 +126,8 @@ pub struct CopyJob {
     pub keeps_locks: bool,
     /// The first pass of a mirror copies the objects of a bucket while it lists them, if nothing forbids that.
     pub copies_while_listing: bool,
+    /// The report of a mirror's pass also names each file that the pass writes, renames or removes.
+    pub names_changes: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
     pub is_volume: bool,
     /// The permission bits that a mirror's new entries do not get if their source states no mode.
@@ -182,6 +184,7 @@ impl CopyJob {
             keeps_owners: false,
             keeps_locks: false,
             copies_while_listing: false,
+            names_changes: false,
             is_volume: false,
             umask: fluvial_base::modes::USUAL_UMASK,
             filters: Vec::new(),

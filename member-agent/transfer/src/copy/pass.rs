@@ -288,6 +288,9 @@ async fn verify_and_commit(
     }
     let at_target = listed.clone();
     report = shared.blocking(move |shared| account::finish(shared, &at_target, account, report)).await?;
+    if job.names_changes {
+        report.files = shared.blocking(|shared| shared.listing.store_report_with_changes(&shared.blocks)).await?;
+    }
     if has_written || matches!(job.mode, Mode::Mirror { previous, .. } if previous != Some(report.root)) {
         Box::pin(check_kept(shared, Some(report.root), &mut report)).await?;
     }

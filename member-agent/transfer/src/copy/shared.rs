@@ -337,6 +337,11 @@ impl Shared {
         Ok(())
     }
 
+    /// Remembers a change for the report, if the job is to name them.
+    pub(super) fn name_change(&self, path: &RelativePath, reason: FileReason) -> Result<(), TransferError> {
+        if self.job.names_changes { self.listing.name_change(path, reason) } else { Ok(()) }
+    }
+
     /// The record of a file, with the loss that the report has for it.
     pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
         let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
@@ -347,6 +352,11 @@ impl Shared {
                 FileReason::MetadataDropped,
                 "its setuid or setgid bit is kept only with --keep-owners",
             )?;
+        }
+        let kinds =
+            [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
+        if let Some((_, reason)) = kinds.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory()) {
+            self.name_change(&file.path, reason)?;
         }
         let reported = self.listing.row_of(file.path.as_str())?;
         let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);

@@ -65,8 +65,8 @@ fn source_of(run: &Run) -> Option<&Objects> {
     let has_limit = job.max_bytes.is_some() || ctx.max_size.is_some();
     // Owners and locks are checked against the listing before the first write.
     let needs_plan = has_limit || job.source_root.is_some() || job.keeps_owners || job.keeps_locks;
-    // A pass that reads everything back would read these files a second time.
-    let is_allowed = job.copies_while_listing && !needs_plan && !job.is_volume && !job.rereads();
+    // A pass that reads everything back would read these files a second time, and no report names them.
+    let is_allowed = job.copies_while_listing && !needs_plan && !job.is_volume && !job.rereads() && !job.names_changes;
     match &sources[..] {
         [only] if is_allowed && only.path.is_root() && matches!(job.mode, Mode::Mirror { previous: None, .. }) => {
             Objects::behind(&*only.backend)

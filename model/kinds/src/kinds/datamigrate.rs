@@ -45,6 +45,8 @@ pub const TARGET_OF: &str = "fluvial.io/target-of";
 /// The annotation in which a follower with several targets tells each part how many files were recently removed at the
 /// part's target.
 pub const RECENTLY_REMOVED: &str = "fluvial.io/recently-removed";
+/// The annotation of a sync or a cutover whose report is to name each file that it writes or removes.
+pub const NAMES_CHANGES: &str = "fluvial.io/names-changes";
 
 object!(
     /// A migration of one dataset.

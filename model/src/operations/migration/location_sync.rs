@@ -8,6 +8,7 @@ use crate::claim::LocationRights;
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
 use crate::kinds::copyrule::FOR_RULE;
+use crate::kinds::datamigrate::NAMES_CHANGES;
 use crate::kinds::operation::RequestedScan;
 use crate::kinds::{DataMigrate, Dataset, MigrateMode};
 use crate::meta::ObjectMeta;
@@ -19,11 +20,12 @@ pub(super) fn applies(operation: &DataMigrate) -> bool {
     operation.spec.mode == MigrateMode::Sync && is_registered(&operation.metadata)
 }
 
-/// Makes the part of a sync between locations such a sync too.
+/// Makes the part of a sync between locations such a sync too, and passes on what its command has asked for.
 pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
-    part.annotations.extend(whole.annotations.get(CONTINUES).map(|value| (CONTINUES.to_owned(), value.clone())));
-    part.annotations.extend(whole.annotations.get(UMASK).map(|value| (UMASK.to_owned(), value.clone())));
+    for key in [CONTINUES, UMASK, NAMES_CHANGES] {
+        part.annotations.extend(whole.annotations.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
 }
 
 pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<LocationPass> {

@@ -7,7 +7,7 @@ use crate::copies::cutover::QUIET_SECONDS;
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
-use crate::kinds::datamigrate::{MigratePlan, Room};
+use crate::kinds::datamigrate::{MigratePlan, NAMES_CHANGES, Room};
 use crate::kinds::{Dataset, MigrateAction, MigrateMode, MigrateVerify, OperationPhase, Progress, Storage};
 use crate::operations::{chosen_version, hold_up};
 use crate::protocol::desired::{DatasetKey, MigrateWork, Pass, Relocation, Task};
@@ -364,6 +364,9 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         restore: if is_check { None } else { operation.spec.restore_archived },
         describes_buckets: (operation.spec.common.dry_run || warns_of_locks) && reads_own_sources,
         samples: false,
+        // If a cutover gives up, its last pass shows which files keep changing.
+        names_changes: matches!(request.task, Task::Mirror { .. })
+            && (operation.metadata.annotations.contains_key(NAMES_CHANGES) || state.status.passes.deadline.is_some()),
         relocation,
         bytes_per_second: operation.spec.bytes_per_second,
         location: location_sync::pass(operation, request.dataset),

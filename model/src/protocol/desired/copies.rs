@@ -215,6 +215,9 @@ pub struct Pass {
     /// In an estimate: read a sample of the files to write, and report how much of it a relay would send.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub samples: bool,
+    /// The report names each file that the pass writes or removes. Older agents name none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub names_changes: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocation: Option<Relocation>,
     /// The operation's own limit on reading the sources, besides those of Links.

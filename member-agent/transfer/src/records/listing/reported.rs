@@ -10,6 +10,9 @@ use super::{Listed, Listing, PAGE, built, put_reported};
 use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
+/// Few passes name their changes, and the listings of earlier releases lack the table.
+const CREATE_NAMED: &str = "CREATE TABLE IF NOT EXISTS named (path TEXT NOT NULL, reason TEXT NOT NULL, PRIMARY KEY (path, reason)) WITHOUT ROWID";
+
 impl Listing {
     /// Adds a row to the report.
     ///
@@ -145,10 +148,35 @@ impl Listing {
     /// # Errors
     /// When the file cannot be read or a block cannot be stored.
     pub fn store_report(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
+        self.store_rows("SELECT * FROM reported ORDER BY path", blocks)
+    }
+
+    /// Remembers what was done to a file. This is kept apart from the report, whose rows decide how a pass goes on.
+    pub(crate) fn name_change(&self, path: &RelativePath, reason: FileReason) -> Result<(), TransferError> {
+        self.with("write report", |connection| {
+            connection.prepare_cached(CREATE_NAMED)?.execute([])?;
+            let values = [path.as_str(), &format!("{reason:?}")];
+            connection.prepare_cached("INSERT OR IGNORE INTO named VALUES (?1, ?2)")?.execute(values).map(drop)
+        })
+    }
+
+    /// Like [`Self::store_report`], with a row for each change that the report does not name already. The listing then
+    /// forgets the changes.
+    pub(crate) fn store_report_with_changes(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
+        const ROWS: &str = "
+            SELECT * FROM reported UNION ALL SELECT path, reason, '' FROM named
+            WHERE NOT EXISTS (SELECT 1 FROM reported WHERE path = named.path AND reason = named.reason) ORDER BY path";
+        self.with("write report", |connection| connection.execute_batch(CREATE_NAMED))?;
+        let summary = self.store_rows(ROWS, blocks)?;
+        self.with("write report", |connection| connection.execute_batch("DELETE FROM named"))?;
+        Ok(summary)
+    }
+
+    fn store_rows(&self, query: &str, blocks: &BlockStore) -> Result<Summary, TransferError> {
         const OP: &str = "read report";
         let failed = |source| TransferError::Journal { op: OP, file: self.file.display().to_string(), source };
         let written = self.with(OP, |connection| {
-            let mut statement = connection.prepare("SELECT * FROM reported ORDER BY path")?;
+            let mut statement = connection.prepare(query)?;
             let files = statement.query_map([], reported_file)?.map(|file| file.map(with_key).map_err(failed));
             Ok(file_report::write(files, |_, bytes| blocks.put(&bytes).map(drop)))
         })?;
