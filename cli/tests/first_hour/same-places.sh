@@ -8,7 +8,7 @@ for n in 1 2 3 4; do echo "$n" >"photos/$n.jpg"; done
 echo more >more/more.jpg
 
 # The way back, and forth again.
-fluvial sync ./photos --to ./disk/photos 2>&1 | grep 'keeps only tagged versions'
+fluvial sync ./photos --to ./disk/photos 2>&1 | grep 'later syncs copy deletions too'
 fluvial dataset tag photos v1
 rm -r photos
 fluvial sync ./disk/photos --to ./photos

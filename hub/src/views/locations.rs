@@ -141,6 +141,7 @@ async fn carry_out(
         datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
         storages: locations::storage_references(plan),
         notes: plan.notes.clone(),
+        minor_notes: plan.minor_notes(),
         warnings: [&command.warnings[..], &plan.warnings].concat(),
         ..LocationAnswer::default()
     };

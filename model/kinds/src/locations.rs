@@ -87,6 +87,8 @@ pub struct LocationAnswer {
     pub storages: Vec<StorageRef>,
     /// Lines for the user: the server and identity of each URI, and what was or would be registered and changed.
     pub notes: Vec<String>,
+    /// Those of the notes that a client shows only on request.
+    pub minor_notes: Vec<String>,
     pub warnings: Vec<String>,
     /// The DataMigrate. After a dry run it has its final status, but is not stored.
     pub sync: Option<Value>,

@@ -149,6 +149,9 @@ pub struct Plan {
     pub resolved: Resolved,
     pub handovers: Vec<Handover>,
     pub notes: Vec<String>,
+    /// Those of the notes that name the server and the identity of a bucket, and those that name registered objects.
+    pub server_notes: Vec<String>,
+    pub registration_notes: Vec<String>,
     pub warnings: Vec<String>,
 }
 

@@ -45,7 +45,9 @@ impl Plan {
     pub(super) fn note_server(&mut self, uri: &Uri, options: &BTreeMap<String, String>, identity: &str) {
         let address = address(uri, options);
         if uri.is_object_store() && !address.is_empty() {
-            self.notes.push(format!("{uri} is at {address}, with {identity}"));
+            let note = format!("{uri} is at {address}, with {identity}");
+            self.notes.push(note.clone());
+            self.server_notes.push(note);
         }
     }
 
@@ -90,7 +92,16 @@ impl Plan {
 
     pub(super) fn note_registered(&mut self, inputs: &Inputs<'_>, what: &str) {
         let verb = if inputs.request.dry_run { "would register" } else { "registered" };
-        self.notes.push(format!("{verb} {what}"));
+        let note = format!("{verb} {what}");
+        self.notes.push(note.clone());
+        self.registration_notes.push(note);
+    }
+
+    /// The notes that a person needs only on request. The servers matter when a place is used for the first time.
+    #[must_use]
+    pub fn minor_notes(&self) -> Vec<String> {
+        let is_repeat = self.registration_notes.is_empty();
+        if is_repeat { &self.server_notes } else { &self.registration_notes }.clone()
     }
 
     pub(super) fn note_changed(&mut self, inputs: &Inputs<'_>, object: &str, what: &str) {

@@ -166,12 +166,8 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
                 None => format!("a single file keeps its name: its copy is {uri}/{}", paths::last_part(&file.end.uri)),
             });
         }
-        if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() {
-            let kept = if path.is_empty() { "no earlier versions" } else { "only tagged versions" };
-            plan.notes.push(format!(
-                "each sync removes from {uri} the files that have left the source, and keeps {kept}; \
-                 `fluvial protect` keeps restore points"
-            ));
+        if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() && !inputs.request.dry_run {
+            plan.notes.push("later syncs copy deletions too; `fluvial protect` keeps earlier versions".to_owned());
         }
     }
     plan.resolved.storages.push((storage, if path.is_empty() { "/".to_owned() } else { path }));
