@@ -65,8 +65,8 @@ impl StartLock {
             }
             ensure!(began.elapsed() < LOCK_TIMEOUT, "another command has held {} for {LOCK_TIMEOUT:?}", path.display());
             if began.elapsed() >= SILENT_WAIT && std::mem::take(&mut is_silent) {
-                eprintln!(
-                    "waiting for another command, which starts or stops the local fleet or uses it for a dry run"
+                output::aside(
+                    "waiting for another command, which starts or stops the local fleet or uses it for a dry run",
                 );
             }
         }
@@ -151,7 +151,7 @@ impl Started {
 /// Prints what a fleet has resumed and cancelled at its start.
 pub(crate) fn print_notes(ready: &Value) {
     for note in ready["notes"].as_array().into_iter().flatten() {
-        eprintln!("{}", output::cell(note));
+        output::aside(&output::places::as_paths(&output::cell(note)));
     }
 }
 

@@ -14,12 +14,13 @@ mod local;
 mod on_demand;
 mod sbom;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_cli_member::{children, member, multicluster, node};
+use fluvial_client::output::{self, verbosity};
 use fluvial_client::{help, nouns, signals};
 use fluvial_diagnostics::traces;
 use tracing_subscriber::EnvFilter;
@@ -85,7 +86,8 @@ impl Command {
 
 /// Builds the definition of the whole command line, with the generic verbs and the help layout.
 fn command() -> clap::Command {
-    help::arrange(fluvial_client::args::accept_namespaces(nouns::add_verbs(Arguments::command())))
+    let root = verbosity::add_options(nouns::add_verbs(Arguments::command()));
+    help::arrange(fluvial_client::args::accept_namespaces(root))
 }
 
 fn parse(matches: &clap::ArgMatches) -> Result<Arguments, clap::Error> {
@@ -118,6 +120,7 @@ fn main() -> ExitCode {
         .try_get_matches_from(&words)
         .unwrap_or_else(|error| help::with_tips(error, &command(), &words).exit());
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
+    verbosity::choose(&matches);
     if matches!(&arguments.command, Command::Up(up) if up.background.is_some()) {
         background::close_inherited_descriptors();
     }
@@ -182,13 +185,14 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Unlike `eprintln!`, this does not panic if the reader has gone.
-            let _ =
-                writeln!(std::io::stderr(), "error: {}", fluvial_client::output::plain_lines(&format!("{error:#}")));
+            if let Some(usage) = error.downcast_ref::<clap::Error>() {
+                usage.exit();
+            }
+            output::error(&format!("{error:#}"));
             // Other guesses are already refused by the parser.
             if matches!(matches.subcommand(), Some(("dataset" | "ls", rest)) if rest.subcommand_name() != Some("ls")) {
                 for tip in help::tips_for_guess(&command(), &words) {
-                    let _ = writeln!(std::io::stderr(), "  tip: {tip}");
+                    output::aside(&format!("  tip: {tip}"));
                 }
             }
             ExitCode::FAILURE

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use fluvial_client::output;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_model::cloud_variables::is_cloud_variable;
 use nix::unistd::Pid;
@@ -43,7 +44,7 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
         Some(pid) => match Box::pin(earlier_fleet::successor(pid, &data_dir)).await {
             None => warn_of_differences(pid),
             Some(successor) => {
-                eprintln!("restarting the local fleet, which an earlier release has started");
+                output::aside("restarting the local fleet, which an earlier release has started");
                 background::terminate(&data_dir, pid, background::STOP_TIMEOUT).await?;
                 background::print_notes(&background::start(&data_dir, &lock, successor).await?.ready);
             }
@@ -51,7 +52,8 @@ pub(crate) async fn with_local_fleet<F: Future<Output = Result<()>>>(
         None if is_dry_run => return with_temporary_fleet(&data_dir, &lock, run).await,
         None => {
             let fleet = background::start(&data_dir, &lock, up(&data_dir, "command")?).await?;
-            eprintln!("started a local fleet in {}; `fluvial down` stops it", data_dir.display());
+            let place = output::places::as_paths(&format!("file://{}", data_dir.display()));
+            output::aside(&format!("note: started a local fleet in {place}; `fluvial down` stops it"));
             background::print_notes(&fleet.ready);
         }
     }
@@ -130,13 +132,15 @@ fn warn_of_differences(fleet: Pid) {
     let advice = "after `fluvial down`, the next command starts it with its own";
     // The values are not shown, because a proxy's URL may hold a password.
     if !ours.proxies.is_empty() && ours.proxies != theirs.proxies {
-        eprintln!("warning: the local fleet keeps the proxy variables that it was started with; {advice}");
+        output::aside(&format!(
+            "warning: the local fleet keeps the proxy variables that it was started with; {advice}"
+        ));
     }
     if ours.umask & !theirs.umask != 0 {
-        eprintln!(
+        output::aside(&format!(
             "warning: except in a sync, the local fleet keeps the umask {:03o} that it was started with; {advice}",
             theirs.umask
-        );
+        ));
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) mod namespace;
 pub(crate) mod op;
 pub(crate) mod operation;
 pub mod options;
+mod outcome;
 pub(crate) mod placement;
 pub mod places;
 pub(crate) mod process;

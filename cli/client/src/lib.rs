@@ -5,13 +5,12 @@
 //!
 //! Deliberately absent: the hub, agent and model crates, so that changing them does not recompile this one.
 
-/// Replaces the standard macro in this crate. It escapes control characters, because warnings and progress lines quote
-/// untrusted file names and messages. It also does not panic if stderr is closed.
+/// Replaces the standard macro in this crate with [`output::aside`]. That escapes control characters, because warnings
+/// and progress lines quote untrusted file names and messages.
 macro_rules! eprintln {
-    ($($argument:tt)+) => {{
-        let line = fluvial_base::text::plain_lines(&format!($($argument)+)) + "\n";
-        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
-    }};
+    ($($argument:tt)+) => {
+        $crate::output::aside(&format!($($argument)+))
+    };
 }
 
 pub mod args;

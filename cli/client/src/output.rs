@@ -1,11 +1,12 @@
-//! Command output: tables, JSON, YAML and human-readable sizes.
+//! Command output: sentences, tables, JSON and YAML.
 //!
 //! Invariants: a closed pipe (`| head`) ends the command without an error; control characters in untrusted text are
 //! escaped; the values of a Secret are never printed.
 
+mod lines;
+pub mod places;
 mod table;
-
-use std::io::{ErrorKind, Write as _};
+pub mod verbosity;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
@@ -16,8 +17,11 @@ use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
-pub(crate) use self::table::full_table;
+pub(crate) use self::lines::{Line, Tone, clauses, say, write};
+pub use self::lines::{aside, error, styled};
 pub use self::table::table;
+pub(crate) use self::table::{full_table, narrow_table};
+pub(crate) use self::verbosity::{is_quiet, is_verbose};
 
 /// The output format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -36,18 +40,6 @@ pub(crate) enum Listing {
     #[default]
     Table,
     Json,
-}
-
-/// Writes raw bytes to stdout.
-///
-/// # Errors
-/// If writing fails for a reason other than a closed pipe.
-pub(crate) fn write(bytes: &[u8]) -> Result<()> {
-    let mut out = std::io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
-        written => written.context("writing to stdout"),
-    }
 }
 
 /// Prints text with its control characters escaped, and ends its last line.

@@ -85,12 +85,22 @@ pub(crate) struct WaitReason {
     changed_at: Instant,
     printed: String,
     printed_at: Instant,
+    /// The least time before the next line, and that between later lines.
+    silence: Duration,
+    interval: Duration,
 }
 
 impl WaitReason {
     pub(crate) fn new() -> Self {
         let now = Instant::now();
-        Self { current: String::new(), changed_at: now, printed: String::new(), printed_at: now }
+        let (current, printed) = (String::new(), String::new());
+        Self { current, changed_at: now, printed, printed_at: now, silence: LINE_INTERVAL, interval: LINE_INTERVAL }
+    }
+
+    /// For work that shows its own progress: a reason is printed only after ten seconds, and then as rarely as a log's
+    /// progress lines.
+    pub(crate) fn patient() -> Self {
+        Self { silence: Duration::from_secs(10), interval: Duration::from_secs(30), ..Self::new() }
     }
 
     pub(crate) fn update(&mut self, reason: &str) {
@@ -98,10 +108,11 @@ impl WaitReason {
             reason.clone_into(&mut self.current);
             self.changed_at = Instant::now();
         }
-        if !reason.is_empty() && self.printed != reason && self.printed_at.elapsed() >= LINE_INTERVAL {
+        if !reason.is_empty() && self.printed != reason && self.printed_at.elapsed() >= self.silence {
             eprintln!("{}", waiting_line(reason));
             reason.clone_into(&mut self.printed);
             self.printed_at = Instant::now();
+            self.silence = self.interval;
         }
     }
 }

@@ -14,7 +14,8 @@ use serde_json::json;
 use super::operation::{self, StartArgs};
 use super::{migrate, places};
 use crate::client::{self, MERGE_PATCH};
-use crate::{objects, output, signals};
+use crate::output::{self, Line};
+use crate::{objects, signals};
 
 /// How long an interrupted command still waits for the hub to name the sync, in order to cancel it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +54,9 @@ pub(super) async fn run(
     }
     if answer.existed {
         return match start.output {
-            output::Form::Table => output::print(&format!("datamigrate.data.fluid.io/{name} does this already")),
+            output::Form::Table => {
+                output::say(&[Line::plain(format!("datamigrate.data.fluid.io/{name} does this already"))])
+            }
             form => output::value(&stored, form),
         };
     }

@@ -8,6 +8,8 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use fluvial_base::archive::RestoreTier;
+use fluvial_base::reason::Reason;
+use fluvial_kinds::kinds::datamigrate::NAMES_CHANGES;
 use fluvial_kinds::kinds::dataset::reference::{reference_problem, split_reference};
 use fluvial_kinds::kinds::{
     CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, MigrateVerify,
@@ -126,7 +128,7 @@ pub(super) struct CopyArgs {
     /// The storage class of the objects that are written, such as STANDARD_IA. Default: the Storage's option storage_class.
     #[arg(long, value_name = "CLASS")]
     storage_class: Option<String>,
-    /// Only show what would be added, changed and removed, with its route and cost. --timeout then defaults to 1h.
+    /// Only show what would be added, changed and removed. --timeout then defaults to 1h.
     #[arg(long, conflicts_with = "name")]
     dry_run: bool,
 }
@@ -267,7 +269,11 @@ pub(super) fn new(
         common: CommonSpec { priority: start.priority, policy, schedule, trigger, ..spec.common },
         ..spec
     };
-    Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec))
+    let mut operation = Box::new(DataMigrate::new(namespace, start.name.as_deref().unwrap_or_default(), spec));
+    if output::is_verbose() {
+        operation.metadata.annotations.insert(NAMES_CHANGES.to_owned(), "true".to_owned());
+    }
+    operation
 }
 
 pub(super) async fn create(
@@ -303,14 +309,24 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
     let start = &operation::StartArgs { timeout, ..start.clone() };
     let outcome = operation::report_created(client, (&DataMigrate::INFO, namespace, name), stored, start).await;
     let names_files = request.spec.mode == MigrateMode::Verify || (request.spec.undo && outcome.is_err());
-    if names_files && start.wait && start.output == output::Form::Table {
-        return outcome.and(report::print_lines(client, path, |reason| reason != "Foreign").await);
+    if start.wait && start.output == output::Form::Table {
+        if names_files {
+            return outcome.and(report::print_lines(client, path, |reason| reason != "Foreign").await);
+        }
+        let has_failed = request.spec.mode == MigrateMode::Cutover && outcome.is_err() && !output::is_verbose();
+        if has_failed && has_reason(client, path, &Reason::SourceChanging).await {
+            return outcome.and(report::print_changes(client, path, plan::NAMED_ADDITIONS).await);
+        }
     }
     if request.spec.relocate_tables && start.wait && start.output == output::Form::Table {
         let ended = objects::decode::<DataMigrate>(&client::get(client, path, client::JSON).await?)?;
-        output::write(plan::tables(&ended.status.unwrap_or_default()).as_bytes())?;
+        output::say(&plan::tables(&ended.status.unwrap_or_default()))?;
     }
     outcome
+}
+
+async fn has_reason(client: &Client, path: &str, reason: &Reason) -> bool {
+    client::get(client, path, client::JSON).await.is_ok_and(|found| found["status"]["reason"] == reason.as_str())
 }
 
 /// Shows the plan of a dry run between locations.

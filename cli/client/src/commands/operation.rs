@@ -6,20 +6,24 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::reason::Reason;
 use fluvial_diagnostics::traces;
-use fluvial_kinds::kinds::{DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
+use fluvial_kinds::display::human_duration;
+use fluvial_kinds::kinds::{DataMigrateStatus, DataProcess, OPERATIONS, OperationPhase, OperationStatus, Trigger};
 use fluvial_kinds::resource::{KindInfo, Resource};
 use http::Method;
 use kube::Client;
 use serde_json::Value;
+use tokio::time::Instant;
 
-use super::logs;
+use super::outcome::{self, Outcome};
 use super::progress::{CommonStatus, Progress};
+use super::{logs, report};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
 use crate::kinds::in_path;
+use crate::objects;
+use crate::output::{self, Line};
 use crate::scans::scan_problem;
 use crate::wait::{self, Check};
-use crate::{objects, output};
 
 /// The default timeout when waiting for an operation.
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -144,11 +148,11 @@ pub(crate) async fn report_created(
 ) -> Result<()> {
     let (info, namespace, name) = named;
     let table = start.output == output::Form::Table;
-    if table {
-        output::print(&format!("{}.{}/{name} created", info.singular, info.group))?;
+    if table && (!start.wait || output::is_verbose()) {
+        output::say(&[Line::plain(format!("{}.{}/{name} created", info.singular, info.group))])?;
     }
     if start.wait {
-        return wait(client, named, start.timeout, start.output).await;
+        return wait_since(client, named, start.timeout, start.output, Some(Instant::now())).await;
     }
     if !table {
         return output::value(created, start.output);
@@ -184,7 +188,7 @@ pub(crate) async fn find(client: &Client, namespace: &str, name: &str) -> Result
     }
 }
 
-/// Waits for an operation and shows its progress. Ctrl-C stops waiting but does not cancel it.
+/// Waits for an operation, and shows its progress and its result. Ctrl-C stops waiting but does not cancel it.
 ///
 /// # Errors
 /// If the operation ends without completing, or is still running when the wait ends.
@@ -194,35 +198,77 @@ pub(crate) async fn wait(
     timeout: Option<Duration>,
     form: output::Form,
 ) -> Result<()> {
+    wait_since(client, named, timeout, form, None).await
+}
+
+/// Like [`wait()`]. `created` is when this command has created the operation, if it has.
+async fn wait_since(
+    client: &Client,
+    named: Named<'_>,
+    timeout: Option<Duration>,
+    form: output::Form,
+    created: Option<Instant>,
+) -> Result<()> {
     let (info, namespace, name) = named;
     let (within, is_process) = (timeout.unwrap_or(DAY), info.kind == DataProcess::INFO.kind);
     let ended = Box::pin(async {
         if is_process && form == output::Form::Table {
             follow_with_output(client, named, within).await
         } else {
-            follow(client, named, within, &mut Progress::stderr()).await
+            follow_object(client, named, within, &mut Progress::stderr()).await
         }
     });
-    let status = tokio::select! {
-        status = ended => status?,
+    let operation = tokio::select! {
+        operation = ended => operation?,
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.context("listening for Ctrl-C")?;
             bail!("{}", still_running_message(namespace, name, "interrupted while waiting"));
         }
     };
-    let mut ended = common_status(&status)?;
-    // The warnings were already printed on lines of their own, so drop them from the message.
-    for warning in warnings(&status) {
-        ended.message = ended.message.replace(&format!("; warning: {warning}"), "");
-    }
     match form {
-        output::Form::Table => output::print(&format!("{}{}", summary(name, &ended), dry_run_plan(&status)))?,
-        form => output::value(&status, form)?,
+        output::Form::Table => Box::pin(show_result(client, info, &operation, created.map(|at| at.elapsed()))).await?,
+        form => output::value(&operation["status"], form)?,
     }
-    match complete(name, &ended) {
+    match complete(name, &common_status(&operation["status"])?) {
         Err(error) if is_process => bail!("{error}; see its output: `fluvial op logs {name} -n {namespace}`"),
         outcome => outcome,
     }
+}
+
+/// Prints the result of an operation. For a sync to several targets, that is the result of each.
+async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited: Option<Duration>) -> Result<()> {
+    let namespace = output::cell(&operation["metadata"]["namespace"]);
+    let mut parts = Vec::new();
+    // A follower deletes its parts, and its own message names each target.
+    if operation["spec"]["mode"] == "sync" && operation["spec"]["follow"].is_null() {
+        let targets = operation["status"]["targets"].as_array().into_iter().flatten();
+        for part in targets.filter_map(|target| target["operation"].as_str()) {
+            parts.push(client::get(client, &path(info, &namespace, part)?, JSON).await.ok());
+        }
+    }
+    let parts = parts.into_iter().collect::<Option<Vec<Value>>>().unwrap_or_default();
+    let results = if parts.is_empty() { std::slice::from_ref(operation) } else { &parts };
+    let mut said: Vec<Line> = Vec::new();
+    for result in results {
+        if output::is_verbose() && result["status"]["changes"].is_object() {
+            let name = output::cell(&result["metadata"]["name"]);
+            show_details(client, &path(info, &namespace, &name)?, result).await?;
+        }
+        let waited = waited.filter(|_| parts.is_empty());
+        let lines = outcome::without_repeats(Outcome::of(result, client.default_namespace(), waited)?.lines(), &said);
+        output::say(&lines)?;
+        said.extend(lines);
+    }
+    output::say(&dry_run_plan(&operation["status"]))
+}
+
+/// Names the files that a pass has changed, and its route. `path` is the API path of its operation.
+async fn show_details(client: &Client, path: &str, operation: &Value) -> Result<()> {
+    let status: DataMigrateStatus = objects::decode_answer(&operation["status"])?;
+    if operation["spec"]["mode"] != "verify" && status.account.is_some() {
+        report::print_changes(client, path, u64::MAX).await?;
+    }
+    output::say(&status.plan.as_ref().map(outcome::route).unwrap_or_default())
 }
 
 fn warnings(status: &Value) -> impl Iterator<Item = &str> {
@@ -234,7 +280,7 @@ async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration)
     let (info, namespace, name) = named;
     let (path, mut progress) = (path(info, namespace, name)?, Progress::reasons());
     let mut printing = Box::pin(logs::follow_from_start(client, &path));
-    let mut following = Box::pin(follow(client, named, within, &mut progress));
+    let mut following = Box::pin(follow_object(client, named, within, &mut progress));
     let (status, printed) = tokio::select! {
         printed = &mut printing => (following.await?, printed),
         status = &mut following => {
@@ -250,21 +296,17 @@ async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration)
 }
 
 /// For the dry run of a backup or restore: lines that say which cluster would write where, and why.
-fn dry_run_plan(status: &Value) -> String {
-    if status["reason"] != "DryRun" {
-        return String::new();
-    }
+fn dry_run_plan(status: &Value) -> Vec<Line> {
     let target = status.get("uri").or_else(|| status.pointer("/infos/BackupLocationPath"));
-    let Some(target) = target else { return String::new() };
-    let mut text = format!(
-        "\nCluster:    {}\nTo:         {}\nConsidered:",
-        output::cell(&status["executor"]),
-        output::cell(target)
-    );
-    for reason in status["reasons"].as_array().into_iter().flatten() {
-        text.push_str(&format!("\n  {}", output::cell(reason)));
-    }
-    text
+    let Some(target) = target.filter(|_| status["reason"] == "DryRun") else { return Vec::new() };
+    let reasons = status["reasons"].as_array().into_iter().flatten();
+    let mut lines = vec![
+        Line::fact("Cluster", &output::cell(&status["executor"])),
+        Line::fact("To", &output::cell(target)),
+        Line::plain("Considered:"),
+    ];
+    lines.extend(reasons.map(|reason| Line::plain(format!("  {}", output::cell(reason)))));
+    lines
 }
 
 /// The dataset of an operation of any kind; flows have none.
@@ -280,6 +322,9 @@ pub(crate) fn dataset_of(operation: &Value) -> Option<&str> {
 pub(crate) fn complete(name: &str, status: &CommonStatus) -> Result<()> {
     if status.phase == OperationPhase::Complete || status.reason == Reason::Following {
         return Ok(());
+    }
+    if status.phase_text() == OperationPhase::Failed.as_str() {
+        bail!("{}: {}", status.reason, status.message);
     }
     bail!("operation \"{name}\" is {}: {}: {}", status.phase_text(), status.reason, status.message)
 }
@@ -301,6 +346,11 @@ pub(crate) async fn follow(
     within: Duration,
     progress: &mut Progress,
 ) -> Result<Value> {
+    Ok(follow_object(client, named, within, progress).await?["status"].take())
+}
+
+/// Like [`follow`], but returns the whole operation.
+async fn follow_object(client: &Client, named: Named<'_>, within: Duration, progress: &mut Progress) -> Result<Value> {
     let (info, namespace, name) = named;
     let path = path(info, namespace, name)?;
     let mut reason = String::new();
@@ -308,7 +358,7 @@ pub(crate) async fn follow(
     let mut warned = Vec::new();
     // The progress line shows why the operation waits, so the checks give no reason.
     let ended = wait::until(within, async |wait| {
-        let object = match client::get(client, &path, JSON).await {
+        let mut object = match client::get(client, &path, JSON).await {
             Ok(object) => object,
             Err(failure) if failure.is_transient() => {
                 progress.show_error(&failure.to_string());
@@ -318,7 +368,7 @@ pub(crate) async fn follow(
             Err(failure) => return Err(failure.into()),
         };
         wait.watch(client, &path, &object);
-        let mut status = current_status(&object);
+        let status = current_status(&object);
         let mut now = if status.is_null() { CommonStatus::default() } else { common_status(&status)? };
         if now.phase == OperationPhase::Pending
             && !now.message.is_empty()
@@ -338,23 +388,22 @@ pub(crate) async fn follow(
         progress.show(&now);
         // A sync with --follow never ends. Stop waiting once it has finished a pass and is waiting for the next.
         if now.phase.is_final() || (status["follow"].is_object() && status["passes"]["nextTime"].is_string()) {
-            return Ok(Check::Done(status));
+            return Ok(Check::Done(object));
         }
         // If the source changes all the time, no poll may find the sync idle. So also stop when another pass has
         // succeeded.
         let passes = status["follow"]["passes"].as_u64().unwrap_or_default();
         if passes > *first_passes.get_or_insert(passes) && status["follow"]["failures"] == 0 {
-            status["reason"] = Reason::Following.as_str().into();
-            status["message"] = "a pass is complete, and the next is due".into();
-            return Ok(Check::Done(status));
+            object["status"]["reason"] = Reason::Following.as_str().into();
+            object["status"]["message"] = "a pass is complete, and the next is due".into();
+            return Ok(Check::Done(object));
         }
         Ok(Check::QUIET)
     })
     .await;
     progress.end();
-    ended?.map_err(|_| {
-        anyhow!(still_running_message(namespace, name, &format!("it has not ended within {within:?}{reason}")))
-    })
+    let why = format!("it has not ended within {}{reason}", human_duration(within));
+    ended?.map_err(|_| anyhow!(still_running_message(namespace, name, &why)))
 }
 
 /// An operation's status, or null while it still describes a flow's previous attempt.
@@ -372,26 +421,8 @@ pub(crate) fn path(info: &KindInfo, namespace: &str, name: &str) -> Result<Strin
     Ok(objects::path(info, namespace, Some(in_path("operation", name)?)))
 }
 
-/// A one-line summary of an operation's result.
-fn summary(name: &str, status: &CommonStatus) -> String {
-    let done = &status.progress;
-    let took = if status.duration.is_empty() { String::new() } else { format!(" in {}", status.duration) };
-    let moved = match done.files_done {
-        0 => String::new(),
-        files => format!(", {}, {}", output::count(files, "file", "files"), output::bytes(done.bytes_done)),
-    };
-    if !status.phase.is_final() {
-        return format!("{name}: {}{moved}: {}", status.reason, status.message);
-    }
-    if status.phase != OperationPhase::Complete {
-        // The command's error has the reason and the message.
-        return format!("{name}: {}{moved}{took}", status.phase_text());
-    }
-    format!("{name}: {}{moved}{took}: {}", status.phase_text(), status.message)
-}
-
 fn common_status(status: &Value) -> Result<CommonStatus> {
-    let OperationStatus { phase, reason, message, progress, duration, finished_time, problem, .. } =
+    let OperationStatus { phase, reason, message, progress, finished_time, problem, .. } =
         objects::decode_answer(status)?;
     // While the operation waits to retry, its message may not mention the problem, so show the problem instead.
     let message = match problem.filter(|problem| !phase.is_final() && !message.contains(&problem.message)) {
@@ -405,7 +436,7 @@ fn common_status(status: &Value) -> Result<CommonStatus> {
         // The operation has ended in a phase that this release does not know. Only Complete counts as a success.
         (Some(_), Some(_)) => OperationPhase::Failed,
     };
-    Ok(CommonStatus { phase, unknown_phase: unknown_phase.map(output::plain), reason, message, progress, duration })
+    Ok(CommonStatus { phase, unknown_phase: unknown_phase.map(output::plain), reason, message, progress })
 }
 
 #[cfg(test)]
@@ -437,11 +468,7 @@ mod tests {
             ..CommonStatus::default()
         };
         assert!(complete("op", &status(OperationPhase::Complete)).is_ok());
-        assert_eq!(
-            complete("op", &status(OperationPhase::Failed)).unwrap_err().to_string(),
-            "operation \"op\" is Failed: NoSpace: full"
-        );
+        assert_eq!(complete("op", &status(OperationPhase::Failed)).unwrap_err().to_string(), "NoSpace: full");
         assert!(complete("op", &status(OperationPhase::Cancelled)).is_err());
-        assert_eq!(summary("op", &status(OperationPhase::Failed)), "op: Failed", "only the error has the message");
     }
 }

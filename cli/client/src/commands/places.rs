@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::cloud_variables;
+use fluvial_kinds::display::human_duration;
 use fluvial_kinds::kinds::{Cluster, Dataset, Storage};
 use fluvial_kinds::locations::{LocationAnswer, LocationRequest, SecretValues, is_registered};
 use fluvial_kinds::resource::Resource;
@@ -19,6 +20,7 @@ use serde_json::json;
 
 pub(crate) use super::filters::FilterArgs;
 use super::options::{Options, SplitOptions};
+use crate::client::Failure;
 use crate::location::{self, is_location};
 use crate::{lines, objects, output};
 
@@ -124,6 +126,7 @@ pub(crate) async fn request(
             return Ok(text.clone());
         }
         let uri = location::parse(text)?;
+        output::places::remember(&uri.to_string(), text);
         if is_source {
             location::require_source(text, &uri)?;
         }
@@ -156,6 +159,16 @@ pub(crate) async fn request(
     })
 }
 
+/// The hub's message on an invalid object, as one about a command line, which may have an option of the field's name.
+fn without_object(message: &str) -> String {
+    let fault = message.split_once(" is invalid: spec.").and_then(|(_, fault)| fault.split_once(": "));
+    let Some((field, why)) = fault else { return message.to_owned() };
+    match field.rsplit('.').next().and_then(|last| last.split('[').next()) {
+        Some(option @ ("include" | "exclude")) => format!("--{option}: {why}"),
+        _ => format!("{field}: {why}"),
+    }
+}
+
 /// Sends a request, and prints the notes and warnings of the answer.
 pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationRequest) -> Result<LocationAnswer> {
     let path = format!("/apis/fluvial.io/v1alpha1/namespaces/{namespace}/locations");
@@ -164,10 +177,22 @@ pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationReq
             "the hub is of an earlier release, which takes no folders or URIs from this one: upgrade it, or if it is your \
              local fleet, run `fluvial down` and repeat this command"
         ),
+        // The user has written options and patterns, and has never seen the object that they would have become.
+        Err(Failure::Refused(status)) if status.reason == "Invalid" => bail!(without_object(&status.message)),
         answer => answer?,
     };
     let answer: LocationAnswer = serde_json::from_value(answer)?;
-    answer.notes.iter().for_each(|note| eprintln!("{}", output::plain(note)));
+    // A listing or a comparison changes nothing, and its errors name the server.
+    let only_reads = request.list.is_some() || request.compare;
+    for (at, note) in answer.notes.iter().enumerate() {
+        // Several targets may have the same note.
+        if answer.notes[..at].contains(note) {
+            continue;
+        }
+        if output::is_verbose() || !(only_reads || answer.minor_notes.contains(note)) {
+            eprintln!("note: {}", output::plain(&output::places::as_paths(note)));
+        }
+    }
     answer.warnings.iter().for_each(|warning| eprintln!("warning: {}", output::plain(warning)));
     Ok(answer)
 }
@@ -181,6 +206,6 @@ pub(crate) async fn send_within(
 ) -> Result<LocationAnswer> {
     match tokio::time::timeout(limit, Box::pin(send(client, namespace, request))).await {
         Ok(answer) => answer,
-        Err(_) => bail!("the locations were not compared within {limit:?}: allow more with --timeout"),
+        Err(_) => bail!("the locations were not compared within {}: allow more with --timeout", human_duration(limit)),
     }
 }

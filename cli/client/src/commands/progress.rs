@@ -4,15 +4,19 @@ use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use fluvial_base::reason::Reason;
+use fluvial_kinds::display::human_duration;
 use fluvial_kinds::kinds::{OperationPhase, Progress as Done};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::time::Instant;
 
-use crate::output;
+use crate::output::{self, places};
 use crate::wait::WaitReason;
 
-/// The shortest time between two lines.
-const LINE_INTERVAL: Duration = Duration::from_secs(2);
+/// The time between two lines of a log, and the time before its first line if the operation waits for something.
+const LINE_INTERVAL: Duration = Duration::from_secs(30);
+const FIRST_REASON: Duration = Duration::from_secs(10);
+/// Every operation waits for a moment before it starts, and the reasons for that are not shown.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 /// What the statuses of all kinds have in common.
 #[derive(Debug, Clone, Default)]
@@ -24,7 +28,6 @@ pub(crate) struct CommonStatus {
     pub reason: Reason,
     pub message: String,
     pub progress: Done,
-    pub duration: String,
 }
 
 impl CommonStatus {
@@ -39,13 +42,15 @@ pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     lines: bool,
     reason: Option<WaitReason>,
+    began: Instant,
+    /// When the last line was printed, and the activity then.
     last: Option<(Instant, String)>,
 }
 
 impl Progress {
     /// Displays nothing.
-    pub(crate) const fn silent() -> Self {
-        Self { bar: None, lines: false, reason: None, last: None }
+    pub(crate) fn silent() -> Self {
+        Self { bar: None, lines: false, reason: None, began: Instant::now(), last: None }
     }
 
     /// Displays only the reasons for waiting, for a process whose own output is shown.
@@ -55,32 +60,31 @@ impl Progress {
 
     /// A bar if stderr is a terminal, else lines.
     pub(crate) fn stderr() -> Self {
-        if !stderr().is_terminal() {
-            return Self { bar: None, lines: true, reason: None, last: None };
+        if output::is_quiet() || !stderr().is_terminal() {
+            return Self { lines: true, ..Self::silent() };
         }
-        let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
+        let bar = ProgressBar::with_draw_target(Some(1), ProgressDrawTarget::stderr());
         // The rate and ETA come from the agent and go in the message, since the client sees only samples.
-        let style = ProgressStyle::with_template("{wide_bar:.cyan} {bytes}/{total_bytes} {msg}");
-        if let Ok(style) = style {
-            bar.set_style(style);
+        if let Ok(style) = ProgressStyle::with_template("{bar:20.cyan} {wide_msg}") {
+            bar.set_style(style.progress_chars("━╸─"));
         }
-        Self { bar: Some(bar), lines: false, reason: None, last: None }
+        Self { bar: Some(bar), ..Self::silent() }
     }
 
     /// Shows a status.
     pub(crate) fn show(&mut self, status: &CommonStatus) {
+        if status.phase.is_final() || status.reason == Reason::Following {
+            return;
+        }
+        let hindrance = hindrance(status).filter(|_| output::is_verbose() || self.began.elapsed() >= PATIENCE);
+        let text = line(status, hindrance);
         if let Some(bar) = &self.bar {
-            bar.set_length(status.progress.bytes_total);
+            bar.set_length(status.progress.bytes_total.max(1));
             bar.set_position(status.progress.bytes_done);
-            bar.set_message(output::plain(&phase_rate_and_eta(status)));
-        } else if self.lines && !status.phase.is_final() {
-            // An operation that the hub has not planned yet has nothing to show.
-            if line(status) != line(&CommonStatus::default()) {
-                self.line(line(status));
-            }
-        } else if !status.phase.is_final()
-            && let Some(reason) = &mut self.reason
-        {
+            bar.set_message(output::plain(&places::as_typed(&text)));
+        } else if self.lines {
+            self.line(&text, activity(status), hindrance.is_some());
+        } else if let Some(reason) = &mut self.reason {
             reason.update(&status.message);
         }
     }
@@ -99,16 +103,20 @@ impl Progress {
     pub(crate) fn show_error(&mut self, why: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(output::plain(why)),
-            None if self.lines || self.reason.is_some() => self.line(why.to_owned()),
+            None if self.lines || self.reason.is_some() => self.line(why, "", true),
             None => {}
         }
     }
 
-    fn line(&mut self, line: String) {
-        let due = self.last.as_ref().is_none_or(|(at, last)| at.elapsed() >= LINE_INTERVAL && *last != line);
-        if due {
-            eprintln!("{line}");
-            self.last = Some((Instant::now(), line));
+    fn line(&mut self, line: &str, activity: &str, is_held_up: bool) {
+        let is_due = match &self.last {
+            _ if output::is_verbose() && self.last.as_ref().is_none_or(|(_, last)| last != activity) => true,
+            Some((at, _)) => at.elapsed() >= LINE_INTERVAL,
+            None => self.began.elapsed() >= if is_held_up { FIRST_REASON } else { LINE_INTERVAL },
+        };
+        if is_due {
+            eprintln!("{}", output::plain(line));
+            self.last = Some((Instant::now(), activity.to_owned()));
         }
     }
 
@@ -120,36 +128,43 @@ impl Progress {
     }
 }
 
-/// Phase, rate, and the time that is left.
-fn phase_rate_and_eta(status: &CommonStatus) -> String {
-    let step = if status.reason.is_unset() { status.phase_text() } else { status.reason.as_str() };
-    let mut parts = vec![step.to_owned()];
-    let rate = status.progress.bytes_per_second;
-    if rate >= 1.0 {
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is for display only")]
-        parts.push(format!("{}/s", output::bytes(rate as u64)));
+fn activity(status: &CommonStatus) -> &str {
+    match (&status.reason, status.phase) {
+        (Reason::Planning, _) => "Comparing",
+        (Reason::CuttingOver, _) => "Finishing",
+        (Reason::Unset, OperationPhase::Pending) => "Preparing",
+        (Reason::Unset, _) => status.phase_text(),
+        (reason, _) => reason.as_str(),
     }
-    if let Some(eta) = status.progress.eta_seconds.filter(|eta| eta.is_finite() && *eta >= 0.0) {
-        parts.push(format!("{eta:.0} s left"));
-    }
-    parts.extend(status.progress.nodes.map(|nodes| format!("on {nodes} nodes")));
-    parts.extend(status.progress.bottleneck.map(|limit| format!("bottleneck: {}", limit.as_str())));
-    if !status.message.is_empty() {
-        parts.push(output::plain(&status.message));
-    }
-    parts.join(", ")
 }
 
-fn line(status: &CommonStatus) -> String {
+/// What the operation waits for, if anything. The files that it leaves out are in its result.
+fn hindrance(status: &CommonStatus) -> Option<&str> {
+    let is_about_files = status.message.starts_with(&format!("{}: ", Reason::Skipping));
+    Some(status.message.as_str()).filter(|message| !message.is_empty() && !is_about_files)
+}
+
+/// The activity, how far it has come, and how long it will take.
+fn line(status: &CommonStatus, hindrance: Option<&str>) -> String {
     let progress = &status.progress;
-    format!(
-        "{} of {}, {} of {} files, {}",
-        output::bytes(progress.bytes_done),
-        output::bytes(progress.bytes_total),
-        progress.files_done,
-        progress.files_total,
-        phase_rate_and_eta(status)
-    )
+    let mut parts = Vec::new();
+    if progress.files_total > 0 && status.phase != OperationPhase::Pending {
+        let files = output::count(progress.files_total, "file", "files");
+        parts.push(format!("{} of {}", output::bytes(progress.bytes_done), output::bytes(progress.bytes_total)));
+        parts.push(format!("{} of {files}", output::number(progress.files_done)));
+    }
+    if progress.bytes_per_second >= 1.0 {
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is for display only")]
+        parts.push(format!("{}/s", output::bytes(progress.bytes_per_second as u64)));
+    }
+    let left = progress.eta_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    parts.extend(left.map(|left| format!("{} left", human_duration(left))));
+    parts.extend(progress.nodes.map(|nodes| format!("on {nodes} nodes")));
+    let limit = progress.bottleneck.filter(|_| output::is_verbose());
+    parts.extend(limit.map(|limit| format!("limited by the {}", limit.as_str())));
+    // A bar cuts the end of its line, so what needs attention comes first.
+    parts.splice(..0, hindrance.map(str::to_owned));
+    if parts.is_empty() { activity(status).to_owned() } else { format!("{}: {}", activity(status), parts.join(", ")) }
 }
 
 #[cfg(test)]
@@ -160,7 +175,7 @@ mod tests {
     fn progress_line_shows_amount_rate_and_eta() {
         let progress = Done {
             files_done: 1,
-            files_total: 4,
+            files_total: 4000,
             bytes_done: 1 << 20,
             bytes_total: 4 << 20,
             bytes_per_second: 2048.0,
@@ -168,16 +183,28 @@ mod tests {
             bottleneck: Some(fluvial_base::transfer::Bottleneck::Line),
             nodes: Some(4),
         };
-        let status = CommonStatus {
-            phase: OperationPhase::Executing,
-            reason: Reason::Copying,
-            progress,
-            ..CommonStatus::default()
-        };
+        let message = "Skipping: 1 left out".to_owned();
+        let phase = OperationPhase::Executing;
+        let status = CommonStatus { phase, reason: Reason::Copying, message, progress, ..CommonStatus::default() };
         assert_eq!(
-            line(&status),
-            "1.00MiB of 4.00MiB, 1 of 4 files, Copying, 2.00KiB/s, 1536 s left, on 4 nodes, bottleneck: line"
+            line(&status, hindrance(&status)),
+            "Copying: 1.0 MiB of 4.0 MiB, 1 of 4,000 files, 2.0 KiB/s, 26 min left, on 4 nodes"
         );
-        assert_eq!(line(&CommonStatus::default()), "0B of 0B, 0 of 0 files, Pending");
+        assert_eq!(line(&CommonStatus::default(), Some("waits for gpus")), "Preparing: waits for gpus");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_log_gets_a_line_every_thirty_seconds_and_a_hindrance_sooner() {
+        for (message, expected) in [("", [30, 60, 90].as_slice()), ("no agent", &[10, 40, 70, 100])] {
+            let mut progress = Progress { lines: true, ..Progress::silent() };
+            let status = CommonStatus { message: message.to_owned(), ..CommonStatus::default() };
+            let mut printed = Vec::new();
+            for second in 1..=100 {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                progress.show(&status);
+                printed.extend(progress.last.iter().filter(|(at, _)| at.elapsed().is_zero()).map(|_| second));
+            }
+            assert_eq!(printed, expected);
+        }
     }
 }

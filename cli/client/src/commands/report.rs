@@ -3,13 +3,14 @@
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
+use fluvial_base::file_report::FileReason;
 use fluvial_base::text::csv_cell;
 use http::Method;
 use kube::Client;
 use serde_json::Value;
 
 use crate::client::{self, Call};
-use crate::output;
+use crate::output::{self, Line, Tone, places};
 
 const COLUMNS: [&str; 4] = ["path", "reason", "message", "copy"];
 
@@ -50,12 +51,52 @@ pub(crate) async fn print(client: &Client, paths: &[String], form: Form) -> Resu
 
 /// Prints the rows of a report whose reason `is_shown` accepts. Prints nothing for a user who may not list files.
 pub(super) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&str) -> bool) -> Result<()> {
-    match print_rows(client, path, |row| Ok(if is_shown(text(row, "reason")) { line(row) } else { String::new() }))
-        .await
-    {
+    let is_shown = |row: &Value| is_shown(text(row, "reason")) && !output::is_quiet();
+    let show = |row: &Value| Ok(if is_shown(row) { places::as_paths(&line(row)) } else { String::new() });
+    match print_rows(client, path, show).await {
         Err(error) if client::is_forbidden(&error) => Ok(()),
         printed => printed,
     }
+}
+
+/// Prints the changes in a report as `+ PATH`, `~ PATH`, `> PATH` and `- PATH`. Of the added files, only the first
+/// `max_added` are named. Prints nothing for a user who may not list files.
+pub(super) async fn print_changes(client: &Client, path: &str, max_added: u64) -> Result<()> {
+    let mut added = 0;
+    let show = |row: &Value| {
+        let (sign, tone) = match FileReason::named(text(row, "reason")) {
+            Some(FileReason::Added) => ('+', Tone::Good),
+            Some(FileReason::Changed) => ('~', Tone::Warning),
+            Some(FileReason::Renamed) => ('>', Tone::Plain),
+            Some(FileReason::Removed) => ('-', Tone::Bad),
+            Some(FileReason::Compared) if output::is_verbose() => ('?', Tone::Faint),
+            _ => return Ok(String::new()),
+        };
+        added += u64::from(sign == '+');
+        if sign != '+' || added <= max_added {
+            let remark = Some(text(row, "message")).filter(|it| !it.is_empty()).map(|it| format!(" ({it})"));
+            output::say(&[Line::new(tone, format!("  {sign} {}{}", text(row, "path"), remark.unwrap_or_default()))])?;
+        }
+        Ok(String::new())
+    };
+    match print_rows(client, path, show).await {
+        Err(error) if client::is_forbidden(&error) => return Ok(()),
+        printed => printed?,
+    }
+    let more = added.checked_sub(max_added).filter(|more| *more > 0 && max_added > 0);
+    let line = |more| Line::new(Tone::Good, format!("  + and {} more, which -v names", output::number(more)));
+    output::say(more.map(line).as_slice())
+}
+
+/// All rows of a report.
+pub(super) async fn rows(client: &Client, path: &str) -> Result<Vec<Value>> {
+    let mut rows = Vec::new();
+    let keep = |row: &Value| {
+        rows.push(row.clone());
+        Ok(String::new())
+    };
+    print_rows(client, path, keep).await?;
+    Ok(rows)
 }
 
 async fn print_rows(client: &Client, path: &str, show: impl FnMut(&Value) -> Result<String>) -> Result<()> {

@@ -20,7 +20,8 @@ use super::places::{self, AccessArgs, FilterArgs};
 use super::{migrate, report};
 use crate::kinds::in_path;
 use crate::location::is_location;
-use crate::{client, objects, output};
+use crate::output::{self, Line, Tone};
+use crate::{client, objects};
 
 const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
 
@@ -108,7 +109,9 @@ pub(crate) async fn verify(kubeconfig: Option<PathBuf>, arguments: Verify) -> Re
     let namespace = in_path("namespace", start.namespace.of(&client))?;
     let mut request = places::request(&client, &[], storage.as_slice(), access).await?;
     // The folder need not exist: it may be a lost source, or a copy that is to be repaired.
-    request.sources.push(crate::location::parse(dataset)?.to_string());
+    let uri = crate::location::parse(dataset)?.to_string();
+    output::places::remember(&uri, dataset);
+    request.sources.push(uri);
     let verification = migrate::new(namespace, arguments.apply(DataMigrateSpec::default()), schedule, start);
     request.sync = Some(operation::to_create(&*verification)?);
     let stored =
@@ -138,7 +141,8 @@ async fn verify_dataset(client: &Client, arguments: &Verify, start: &StartArgs) 
         eprintln!("{line}");
         Ok(())
     };
-    let print: fn(&str) -> Result<()> = if start.output == output::Form::Table { output::print } else { aside };
+    let is_printed = start.output == output::Form::Table && !output::is_quiet();
+    let print: fn(&str) -> Result<()> = if is_printed { output::print } else { aside };
     if !start.wait {
         return copies
             .and(aside("the caches are being verified: `fluvial get cachelocations -o yaml` will show the results"));
@@ -159,7 +163,8 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
         if let Some(path) = &found.report_path {
             report::print_lines(client, path, |_| true).await?;
         }
-        output::print(&counts(&found))?;
+        let is_whole = found.account().lacking() == 0;
+        output::say(&[Line::new(if is_whole { Tone::Good } else { Tone::Plain }, counts(&found))])?;
     } else {
         output::value(
             &json!({ "equal": found.equal, "account": found.account(), "report": found.report }),
@@ -167,7 +172,11 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
         )?;
     }
     let Account { failed, left_out, .. } = found.account();
-    ensure!(failed == 0, "{failed} of the source's files are missing at the target, differ or could not be compared");
+    let files = output::count(failed, "file of the source is", "files of the source are");
+    ensure!(
+        failed == 0,
+        "{files} missing or different at the target, or could not be compared; `fluvial sync` repairs a copy"
+    );
     ensure!(
         left_out == 0 || arguments.allow_left_out,
         "{left_out} of the source's entries could not be compared, so the target may lack them; exclude them, or accept that \
@@ -187,7 +196,13 @@ fn counts(Comparison { equal, report, .. }: &Comparison) -> String {
         (report.left_out, "left out"),
         (report.count(FileReason::Foreign), "only at the target"),
     ];
+    let [equal, different, missing] = [*equal, different, missing].map(output::number);
     let mut text = format!("{equal} equal, {different} different, {missing} missing");
-    text.extend(others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}")));
+    text.extend(
+        others
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, what)| format!(", {} {what}", output::number(*count))),
+    );
     text
 }

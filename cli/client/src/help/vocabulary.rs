@@ -81,11 +81,9 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
     ("-n --dryrun", Is("--dry-run")),
     ("--s3-requester-pays", Is("--option enable_request_payer=true")),
     ("--server-side-across-configs", Is("--server-side")),
-    ("-P --progress -v -vv --verbose", Needless("the progress is always shown, and --dry-run lists the files")),
-    (
-        "-q --quiet --no-progress --only-show-errors",
-        Needless("the progress goes to standard error, which you can redirect"),
-    ),
+    ("-P --progress", Needless("a terminal always shows the progress")),
+    ("-v -vv --verbose", Is("--verbose")),
+    ("-q --quiet --no-progress --only-show-errors", Is("--quiet")),
     ("--delete --delete-after --delete-during", Is("--delete-foreign")),
     ("-r -R --recursive --create-empty-src-dirs", Needless("a folder is always taken with everything below it")),
     (

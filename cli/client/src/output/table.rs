@@ -1,14 +1,18 @@
 //! Tables that fit the terminal.
 //!
-//! Invariants: names and explanations are never cut, and nothing is cut when the output goes to a pipe or a file.
+//! Invariants: names and explanations are never cut; a column for which there is no room is named below the table; only
+//! [`narrow_table`] cuts anything in a pipe or a file.
 
 use comfy_table::{CellAlignment, Table, presets};
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 /// Blanks between columns, and between the columns of a table that had to shrink.
 const GAP: u16 = 3;
 const NARROW_GAP: u16 = 2;
-/// No column is cut to fewer characters than this, so that a size such as `1023.99GiB` stays whole.
+/// No column is cut to fewer characters than this, so that a size such as `1023 GiB` stays whole.
 const MIN_COLUMN: usize = 10;
+/// The width of a table for people in a pipe or a file.
+const PIPE_WIDTH: usize = 120;
 /// A last column with one of these headings moves below its row if the table is too wide.
 const EXPLANATIONS: [&str; 4] = ["MESSAGE", "NOTE", "REASON", "WHY"];
 
@@ -37,10 +41,16 @@ fn lines(headings: &[String], rows: Vec<Vec<String>>, right: &[usize], gap: u16)
     table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
+/// Like [`table`], for a list that is only for people: its last column is cut too, and also in a pipe or a file.
+pub(crate) fn narrow_table(headings: &[String], rows: Vec<Vec<String>>) -> String {
+    let limit = terminal_size::terminal_size_of(std::io::stdout()).map_or(PIPE_WIDTH, |(width, _)| width.0.into());
+    fitted(headings.to_vec(), rows, &[], limit)
+}
+
 fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize], limit: usize) -> String {
     let column_width = |index: usize| {
         let cells = rows.iter().chain([&headings]).filter_map(|row| row.get(index));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
+        cells.map(|cell| cell.width()).max().unwrap_or(0)
     };
     let mut widths: Vec<usize> = (0..headings.len()).map(column_width).collect();
     let total =
@@ -53,31 +63,49 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
         widths.pop();
         explanations.extend(rows.iter_mut().map(|row| wrapped(&row.pop().unwrap_or_default(), limit)));
     }
+    let mut dropped = Vec::new();
     while total(&widths, NARROW_GAP) > limit {
         let may_shrink = |index: &usize| *index > 0 && headings[*index] != "NAME" && widths[*index] > MIN_COLUMN;
-        let Some(widest) = (0..widths.len()).filter(may_shrink).max_by_key(|index| widths[*index]) else { break };
-        widths[widest] -= 1;
+        match (0..widths.len()).filter(may_shrink).max_by_key(|index| widths[*index]) {
+            Some(widest) => widths[widest] -= 1,
+            None if widths.len() > 1 => {
+                widths.pop();
+                dropped.splice(..0, headings.pop());
+                rows.iter_mut().for_each(|row| row.truncate(widths.len()));
+            }
+            None => break,
+        }
     }
     for (cell, width) in rows.iter_mut().chain([&mut headings]).flat_map(|row| row.iter_mut().zip(&widths)) {
-        if cell.chars().count() > *width {
-            *cell = cell.chars().take(width - 1).chain(['…']).collect();
-        }
+        *cell = cut(cell, *width);
     }
     let mut explanations = explanations.into_iter();
     let lines = lines(&headings, rows, right, NARROW_GAP).into_iter();
-    lines.flat_map(|line| [line, explanations.next().unwrap_or_default()]).collect()
+    let mut text: String = lines.flat_map(|line| [line, explanations.next().unwrap_or_default()]).collect();
+    if !dropped.is_empty() {
+        text += &wrapped(&format!("(no room for {}: add `| cat`)", dropped.join(", ")), limit);
+    }
+    text
+}
+
+/// Shortens a cell to a width. A place loses its middle, because places differ most at their ends.
+fn cut(cell: &str, width: usize) -> String {
+    if cell.width() <= width {
+        return cell.to_owned();
+    }
+    let take = |letters: &mut dyn Iterator<Item = char>, mut room: usize| -> Vec<char> {
+        let fits = |letter: &char| room.checked_sub(letter.width().unwrap_or(0)).map(|left| room = left).is_some();
+        letters.take_while(fits).collect()
+    };
+    let is_place = cell.split(' ').next().is_some_and(|start| start.contains('/'));
+    let end = if is_place { width * 2 / 3 } else { 0 };
+    let start = take(&mut cell.chars(), width - end - 1);
+    start.into_iter().chain(['…']).chain(take(&mut cell.chars().rev(), end).into_iter().rev()).collect()
 }
 
 /// Wraps text between words into indented lines that fit the width `limit`.
 fn wrapped(text: &str, limit: usize) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + word.chars().count() < limit => line.extend([" ", word]),
-            _ => lines.push(format!("    {word}")),
-        }
-    }
-    lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
+    if text.is_empty() { String::new() } else { super::lines::wrap(&format!("    {text}"), limit) + "\n" }
 }
 
 #[cfg(test)]
@@ -95,7 +123,16 @@ mod tests {
         assert_eq!(fitted(headings.clone(), rows.clone(), &[], 80), full_table(&headings, rows.clone(), &[]));
         assert_eq!(
             fitted(headings, rows, &[], 30),
-            "NAME           URI\na-long-name-1  s3://bucket/so…\n    the bucket does not exist\n    any more\nb              /\n"
+            "NAME           URI\na-long-name-1  s3:/…ome/prefix\n    the bucket does not exist\n        any more\nb              /\n"
         );
+    }
+
+    #[test]
+    fn no_row_is_wider_than_the_terminal() {
+        let headings = ["NAME", "FIRST", "SECOND", "THIRD"].map(str::to_owned).to_vec();
+        let rows = vec![["name", "日本語の長い名前です", "0123456789", "0123456789"].map(str::to_owned).to_vec()];
+        let text = fitted(headings, rows, &[], 32);
+        assert!(text.lines().all(|line| line.width() <= 32), "{text}");
+        assert!(text.contains("日本語の…") && text.contains("no room for THIRD"), "{text}");
     }
 }

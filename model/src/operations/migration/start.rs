@@ -262,7 +262,7 @@ pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) ->
     state.charge = if *work.task() == Task::Check { None } else { state.status.plan.as_ref().map(budget::cost_of) };
     operation.phase = OperationPhase::Executing;
     operation.reason = Reason::Planning;
-    operation.message = format!("{} by {}", route.name, route.executor);
+    operation.message = format!("starting in cluster {}", route.executor);
     operation.started_time.get_or_insert(inputs.now);
     "Unfinished".clone_into(&mut operation.duration);
     Next::Assign(route.executor.clone(), Box::new(work))

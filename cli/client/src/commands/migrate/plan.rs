@@ -1,20 +1,26 @@
-//! Prints the result of a migration's dry run.
+//! Prints the result of a migration's dry run: the changes first, and routes and costs only where they matter.
+
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use fluvial_base::file_report::FileReason;
 use fluvial_base::transfer::Changes;
-use fluvial_kinds::display::amount;
+use fluvial_kinds::display::{amount, human_duration};
 use fluvial_kinds::kinds::datamigrate::{
-    ArchivedObjects, IdleMonth, Leg, LegKind, MigratePlan, RelocatedTable, Requests,
+    ArchivedObjects, DryRunRefusal, IdleMonth, Leg, MigratePlan, RelocatedTable, Requests,
 };
-use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Site};
+use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase};
 use fluvial_kinds::locations::LocationAnswer;
 use fluvial_kinds::resource::Resource as _;
 use kube::Client;
 use serde_json::json;
 
-use crate::commands::{operation, report};
-use crate::objects;
-use crate::{client, output};
+use crate::commands::{operation, outcome, report};
+use crate::output::{self, Line, Tone};
+use crate::{client, objects};
+
+/// How many added files a plan names. It names all that are changed or removed.
+pub(super) const NAMED_ADDITIONS: u64 = 10;
 
 /// Where the parts of a dry run and the reports of its files are.
 #[derive(Clone, Copy)]
@@ -56,15 +62,14 @@ pub(super) async fn show(
             bail!("the dataset cannot be cut over: {}: {}", status.operation.reason, status.operation.message);
         }
         return match form {
-            output::Form::Table => output::print(&output::plain(&status.operation.message)),
+            output::Form::Table => output::say(&[Line::plain(&status.operation.message)]),
             form => output::value(&json!({ "version": status.version, "message": status.operation.message }), form),
         };
     }
     let plan = match &status.plan {
         Some(plan) if status.operation.phase == OperationPhase::Complete => plan,
         _ => {
-            let verb = if request.spec.mode.makes_new_copy() { "migrated" } else { "synced" };
-            bail!("the dataset cannot be {verb}: {}: {}", status.operation.reason, status.operation.message);
+            bail!("{}: {}", status.operation.reason, status.operation.message);
         }
     };
     if form != output::Form::Table {
@@ -81,25 +86,35 @@ pub(super) async fn show(
         if request.fans_out() {
             shown["targets"] = json!(status.targets);
         }
+        if output::is_verbose() && status.operation.report.is_some() {
+            shown["rows"] = report::rows(client, &origin.path(name)?).await?.into();
+        }
         return output::value(&shown, form);
     }
     if !request.fans_out() {
-        return show_one(client, origin, name, request, status).await;
+        show_one(client, origin, name, request, status).await?;
+        return output::say(&conclusion(status));
     }
     for target in &status.targets {
         let after = target.after.as_ref().map(|after| format!(", after {after}")).unwrap_or_default();
-        output::print(&line("Target", &format!("{}{after}", target.storage)))?;
-        if let Some(name) = &target.operation {
-            let part = origin.part(client, name).await?;
-            show_one(client, origin, name, request, &part.status.unwrap_or_default()).await?;
-        } else if let Some(plan) = &target.plan {
-            output::print(&(route(plan, target.changes) + &details(plan)))?;
+        if output::is_verbose() || !after.is_empty() {
+            output::say(&[Line::fact("Target", &format!("{}{after}", target.storage))])?;
         }
-        output::print("\n")?;
+        if let Some(name) = &target.operation {
+            let part = origin.part(client, name).await?.status.unwrap_or_default();
+            show_one(client, origin, name, request, &part).await?;
+            output::say(&remarks(&part))?;
+        } else if let Some(plan) = &target.plan {
+            output::say(&[vec![intent(plan, target.changes)], details(plan)].concat())?;
+        }
     }
-    output::print(&format!("All targets:\n{}{}", totals(plan), line("Result", &status.operation.message)))
+    if shows_costs(plan) {
+        output::say(&[vec![Line::plain("All targets:")], totals(plan)].concat())?;
+    }
+    output::say(&conclusion(status))
 }
 
+/// Shows the changes of one target, and then whatever else matters about them.
 async fn show_one(
     client: &Client,
     origin: Origin<'_>,
@@ -111,23 +126,77 @@ async fn show_one(
     // A first migration adds every file, so the added files are not listed one by one.
     let is_first =
         request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
-    let mut text = route(plan, status.changes);
+    let mut lines = vec![intent(plan, status.changes)];
     if let Some(files) = &status.operation.report {
-        report::print_lines(client, &origin.path(name)?, |reason| !(is_first && reason == "Added")).await?;
-        if files.failed + files.left_out > 0 {
-            text += &line("Skipped", &format!("{} left out, {} cannot be copied", files.left_out, files.failed));
+        let path = origin.path(name)?;
+        let max_added = if output::is_verbose() { u64::MAX } else { NAMED_ADDITIONS * u64::from(!is_first) };
+        report::print_changes(client, &path, max_added).await?;
+        if output::is_verbose() {
+            let is_difference = |reason: &str| FileReason::named(reason).is_none_or(FileReason::is_difference);
+            report::print_lines(client, &path, is_difference).await?;
         }
+        let (causes, _) = outcome::causes(&[files], usize::MAX);
+        if !causes.is_empty() {
+            lines.push(Line::new(Tone::Warning, "The copy would still differ from the source:"));
+        }
+        lines.extend(causes);
     }
     if plan.archived.is_some() && request.spec.restore_archived.is_none() {
-        text += &line("Note", "archived objects are copied, and counted in the costs, only with --restore-archived");
+        lines.push(Line::note("archived objects are copied, and counted in the costs, only with --restore-archived"));
     }
-    text += &tables(status);
-    text.extend(status.warnings.iter().map(|warning| line("Warning", warning)));
-    output::print(&(text + &details(plan) + &line("Result", &status.operation.message)))
+    lines.extend(tables(status));
+    lines.extend(status.warnings.iter().map(|warning| Line::plain(format!("warning: {warning}"))));
+    output::say(&[lines, details(plan)].concat())
+}
+
+/// One sentence on what the pass would do.
+fn intent(plan: &MigratePlan, changes: Option<Changes>) -> Line {
+    let target = &plan.to_uri;
+    let Some(changes) = changes else {
+        let files = output::count(plan.files, "file", "files");
+        return Line::plain(format!("Would copy up to {files} ({}) to {target}.", output::bytes(plan.bytes)));
+    };
+    let steps = [
+        ("add", changes.added),
+        ("change", changes.changed),
+        ("rename", changes.renamed),
+        ("remove", changes.all_removed()),
+        ("compare", changes.compared),
+    ];
+    let step = |(at, (verb, files)): (usize, (&str, u64))| match at {
+        0 => format!("{verb} {}", output::count(files, "file", "files")),
+        _ => format!("{verb} {}", output::number(files)),
+    };
+    let mut steps: Vec<String> = steps.into_iter().filter(|(_, files)| *files > 0).enumerate().map(step).collect();
+    let Some(last) = steps.pop() else {
+        return Line::plain(format!("Would change nothing in {target}."));
+    };
+    let steps = if steps.is_empty() { last } else { format!("{} and {last}", steps.join(", ")) };
+    let size = if plan.bytes > 0 { format!(" ({})", output::bytes(plan.bytes)) } else { String::new() };
+    let preposition = if steps.starts_with("add") && !steps.contains(" and ") { "to" } else { "in" };
+    Line::plain(format!("Would {steps} {preposition} {target}{size}."))
+}
+
+/// What the hub says about a plan, after the first clause of its message, which every plan has.
+fn remarks(status: &DataMigrateStatus) -> Vec<Line> {
+    let mut message = status.operation.message.as_str();
+    let mut refusal = None;
+    if let Some(DryRunRefusal { message: why, .. }) = &status.refusal
+        && let Some((rest, _)) = message.strip_suffix(why).and_then(|start| start.rsplit_once("; "))
+    {
+        message = rest;
+        refusal = Some(Line::plain(format!("warning: the real run would stop: {why}")));
+    }
+    let notes = status.operation.notes.iter().map(String::as_str);
+    output::clauses(message).into_iter().skip(1).chain(notes).map(Line::note).chain(refusal).collect()
+}
+
+fn conclusion(status: &DataMigrateStatus) -> Vec<Line> {
+    [remarks(status), vec![Line::plain("This was a dry run: nothing was changed.")]].concat()
 }
 
 /// One line for each Iceberg table of a cutover, which says whether and how the table is relocated.
-pub(super) fn tables(status: &DataMigrateStatus) -> String {
+pub(super) fn tables(status: &DataMigrateStatus) -> Vec<Line> {
     let describe = |RelocatedTable { path, metadata, from, problem }: &RelocatedTable| {
         let from = from.as_deref().unwrap_or_default();
         let text = match (problem, metadata) {
@@ -135,87 +204,82 @@ pub(super) fn tables(status: &DataMigrateStatus) -> String {
             (None, Some(metadata)) => format!("{path}: register {metadata} in place of {from}"),
             (None, None) => format!("{path} can be relocated from {from}"),
         };
-        line("Table", &text)
+        // A catalog takes the metadata file only as a URI, and unbroken.
+        Line::exact(Line::fact("Table", &text).text)
     };
     status.tables.iter().map(describe).collect()
 }
 
-fn line(label: &str, text: &str) -> String {
-    format!("{:<12}{}\n", format!("{label}:"), output::plain(text))
+/// Whether the user has asked for the costs, has set a price that applies, or would pay one that nobody has set.
+fn shows_costs(plan: &MigratePlan) -> bool {
+    let has_price = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
+    output::is_verbose() || has_price || plan.cost != Some(0.0)
 }
 
-fn route(plan: &MigratePlan, changes: Option<Changes>) -> String {
-    let through = if plan.through.is_empty() { String::new() } else { format!(" through {}", plan.through) };
-    let place = |site: Option<&Site>, cluster| site.cloned().unwrap_or_else(|| Site::of_cluster(cluster));
-    let from = place(plan.legs.first().map(|leg| &leg.from), &plan.from_cluster);
-    let to = place(plan.legs.iter().rfind(|leg| leg.kind != LegKind::ReadBack).map(|leg| &leg.to), &plan.to_cluster);
-    let mut text = line("Route", &format!("{} by {}{through}", plan.route, plan.executor));
-    if !plan.connection.is_empty() {
-        text += &line("Connection", &plan.connection);
-    }
-    text += &line("From", &format!("{} ({from})", plan.from_uri));
-    text += &line("To", &format!("{} ({to})", plan.to_uri));
-    text += &line("Bytes", &format!("{} ({})", plan.bytes, output::bytes(plan.bytes)));
-    text += &line("Files", &plan.files.to_string());
-    if let Some(Changes { added, changed, renamed, removed, removed_foreign, compared, unchanged, .. }) = changes {
-        let rest = if compared > 0 { format!(", {compared} to compare") } else { String::new() };
-        let removed = removed + removed_foreign;
-        let counts = format!("{added} added, {changed} changed, {renamed} renamed, {removed} removed");
-        text += &line("Changes", &format!("{counts}, {unchanged} unchanged{rest}"));
-    }
-    text
-}
-
-fn details(plan: &MigratePlan) -> String {
-    let mut text = String::new();
+/// The route if the bytes leave their cluster, the prices if there are any, and what else the plan warns of.
+fn details(plan: &MigratePlan) -> Vec<Line> {
+    let is_verbose = output::is_verbose();
+    let mut lines = if is_verbose || plan.route != "local" { outcome::route(plan) } else { Vec::new() };
     for Leg { kind, from, to, bytes, link, price_per_gb, cost } in &plan.legs {
         let price = match (link, price_per_gb.zip(*cost)) {
             (Some(link), Some((price, cost))) => format!("{} at {price} per GB (link {link})", amount(cost)),
+            _ if !is_verbose => continue,
             (None, Some(_)) => "free".to_owned(),
             (_, None) => "no price".to_owned(),
         };
-        text += &line("Traffic", &format!("{} {} from {from} to {to}: {price}", kind.as_str(), output::bytes(*bytes)));
+        let traffic = format!("{} {} from {from} to {to}: {price}", kind.as_str(), output::bytes(*bytes));
+        lines.push(Line::fact("Traffic", &traffic));
     }
-    for Requests { uri, reads, writes, cost } in &plan.requests {
+    for Requests { uri, reads, writes, cost } in plan.requests.iter().filter(|it| is_verbose || it.cost.is_some()) {
         let price = cost.map_or_else(|| "no price, not counted".to_owned(), amount);
-        text += &line("Requests", &format!("{reads} to read and {writes} to write or list at {uri}: {price}"));
+        let [reads, writes] = [*reads, *writes].map(output::number);
+        lines.push(Line::fact("Requests", &format!("{reads} to read and {writes} to write or list at {uri}: {price}")));
     }
     if let Some(ArchivedObjects { files, bytes, cost }) = plan.archived {
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
-        text += &line("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes)));
+        let files = output::number(files);
+        lines.push(Line::fact("Archived", &format!("{files} to restore ({}): {price}", output::bytes(bytes))));
     }
     if let Some(room) = plan.room {
         let [at_agent, at_hubs] = [room.agent_bytes, room.hub_bytes].map(output::bytes);
-        text += &line(
-            "Room",
-            &format!("about {at_agent} on the disk of {}'s agent, and {at_hubs} at each hub", plan.executor),
-        );
+        let room = format!("about {at_agent} on the disk of {}'s agent, and {at_hubs} at each hub", plan.executor);
+        lines.push(Line::fact("Room", &room));
+    }
+    lines.extend(plan.stays_behind.iter().map(|what| Line::fact("Not copied", what)));
+    lines.extend(totals(plan));
+    // The first reason only repeats the route.
+    if is_verbose || (plan.route != "local" && plan.reasons.len() > 1) {
+        lines.push(Line::plain("Considered:"));
+        lines.extend(plan.reasons.iter().map(|reason| Line::plain(format!("  {reason}"))));
     }
     let notes = [&plan.server_side, &plan.suggestion].into_iter().filter(|note| !note.is_empty());
-    text.extend(notes.map(|note| line("Note", note)));
-    text.extend(plan.stays_behind.iter().map(|what| line("Not copied", what)));
-    text += &totals(plan);
-    text += "Considered:\n";
-    text.extend(plan.reasons.iter().map(|reason| format!("  {}\n", output::plain(reason))));
-    text
+    lines.extend(notes.map(|note| Line::note(note)));
+    lines
 }
 
-fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> String {
-    let mut text = line("Following", &format!("each end is listed {listings} times a month while nothing changes"));
+fn idle_month(IdleMonth { listings, requests, queue_requests }: &IdleMonth) -> Vec<Line> {
+    let mut texts =
+        vec![format!("each end is listed {} times a month while nothing changes", output::number(*listings))];
     for Requests { uri, writes, cost, .. } in requests {
         let price = cost.map_or_else(|| "no price".to_owned(), amount);
-        text += &line("Following", &format!("{writes} requests a month to {uri}: {price}"));
+        texts.push(format!("{} requests a month to {uri}: {price}", output::number(*writes)));
     }
     if *queue_requests > 0 {
-        text += &line("Following", &format!("{queue_requests} requests a month to SQS"));
+        texts.push(format!("{} requests a month to SQS", output::number(*queue_requests)));
     }
-    text
+    texts.iter().map(|text| Line::fact("Following", text)).collect()
 }
 
-fn totals(plan: &MigratePlan) -> String {
-    let time = plan.seconds.map(|seconds| line("At least", &format!("{seconds:.0} s"))).unwrap_or_default();
-    let stop = |seconds| line("Writers", &format!("must stop for about {seconds} s, once the copy is up to date"));
-    time + &plan.stop_seconds.map(stop).unwrap_or_default()
-        + &line("Costs", &plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount))
-        + &plan.idle_month.as_ref().map(idle_month).unwrap_or_default()
+fn totals(plan: &MigratePlan) -> Vec<Line> {
+    let shortest = plan.seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let mut lines = Vec::from_iter(shortest.map(|time| Line::fact("At least", &human_duration(time))));
+    if let Some(stop) = plan.stop_seconds.map(Duration::from_secs).map(human_duration) {
+        lines.push(Line::fact("Writers", &format!("must stop for about {stop}, once the copy is up to date")));
+    }
+    if shows_costs(plan) {
+        let costs = plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount);
+        lines.push(Line::fact("Costs", &costs));
+    }
+    lines.extend(plan.idle_month.iter().flat_map(idle_month));
+    lines
 }

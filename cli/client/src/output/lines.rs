@@ -1,0 +1,224 @@
+//! Sentences for people. A terminal gets them wrapped to its width and, unless `NO_COLOR` is set, in colour.
+
+use std::io::{ErrorKind, IsTerminal, Write as _, stderr, stdout};
+use std::os::fd::AsFd;
+
+use anyhow::{Context as _, Result};
+use clap::builder::StyledStr;
+use clap::builder::styling::{AnsiColor, Style};
+use fluvial_base::text::{plain, plain_lines};
+use unicode_width::UnicodeWidthStr as _;
+
+use super::places;
+use super::verbosity::is_quiet;
+
+/// The words that begin a line on standard error, each with its colour.
+const LABELS: [(&str, Tone); 3] = [("error:", Tone::Bad), ("warning:", Tone::Warning), ("note:", Tone::Faint)];
+
+/// What kind of news a line is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tone {
+    Plain,
+    Good,
+    Warning,
+    Bad,
+    Faint,
+    /// Text for other programs, which is neither shortened nor wrapped.
+    Exact,
+}
+
+impl Tone {
+    fn paint(self, text: &str) -> String {
+        let style = match self {
+            Self::Plain | Self::Exact => Style::new(),
+            Self::Good => AnsiColor::Green.on_default(),
+            Self::Warning => AnsiColor::Yellow.on_default(),
+            Self::Bad => AnsiColor::Red.on_default(),
+            Self::Faint => Style::new().dimmed(),
+        };
+        format!("{style}{text}{style:#}")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Line {
+    pub tone: Tone,
+    pub text: String,
+}
+
+impl Line {
+    pub(crate) fn new(tone: Tone, text: impl Into<String>) -> Self {
+        Self { tone, text: text.into() }
+    }
+
+    pub(crate) fn plain(text: impl Into<String>) -> Self {
+        Self::new(Tone::Plain, text)
+    }
+
+    pub(crate) fn exact(text: impl Into<String>) -> Self {
+        Self::new(Tone::Exact, text)
+    }
+
+    pub(crate) fn note(text: &str) -> Self {
+        Self::plain(format!("note: {text}"))
+    }
+
+    /// A fact with its label, aligned with the facts around it.
+    pub(crate) fn fact(label: &str, text: &str) -> Self {
+        Self::plain(format!("{:<12}{text}", format!("{label}: ")))
+    }
+}
+
+/// How the far end of an output shows text.
+#[derive(Clone, Copy)]
+struct Screen {
+    /// `None` for a pipe or a file.
+    width: Option<usize>,
+    has_colours: bool,
+}
+
+impl Screen {
+    fn of(output: impl IsTerminal + AsFd) -> Self {
+        let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let is_dumb = std::env::var_os("TERM").is_some_and(|name| name == "dumb");
+        Self {
+            has_colours: output.is_terminal() && !is_set("NO_COLOR") && !is_dumb,
+            width: terminal_size::terminal_size_of(output).map(|(width, _)| width.0.into()),
+        }
+    }
+
+    /// The lines of a text as this screen gets them. They must have no control characters.
+    fn render(self, tone: Tone, text: &str) -> String {
+        let render_line = |line: &str| {
+            let line = self.width.map_or_else(|| line.to_owned(), |width| wrap(line, width));
+            let labelled = LABELS.iter().find_map(|(label, tone)| Some(tone.paint(label) + line.strip_prefix(label)?));
+            if self.has_colours { labelled.unwrap_or_else(|| tone.paint(&line)) + "\n" } else { line + "\n" }
+        };
+        text.split('\n').map(render_line).collect()
+    }
+}
+
+/// Writes raw bytes to stdout.
+///
+/// # Errors
+/// If writing fails for a reason other than a closed pipe.
+pub(crate) fn write(bytes: &[u8]) -> Result<()> {
+    let mut out = stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(0),
+        written => written.context("writing to stdout"),
+    }
+}
+
+/// Prints lines that have the result of a command, unless it is to be quiet.
+///
+/// # Errors
+/// If writing fails for a reason other than a closed pipe.
+pub(crate) fn say(lines: &[Line]) -> Result<()> {
+    if is_quiet() {
+        return Ok(());
+    }
+    let screen = Screen::of(stdout());
+    let render = |Line { tone, text }: &Line| match tone {
+        Tone::Exact => plain(text) + "\n",
+        _ => screen.render(*tone, &plain(&places::as_paths(text))),
+    };
+    write(lines.iter().map(render).collect::<String>().as_bytes())
+}
+
+/// Prints help, which has its own layout and styles.
+///
+/// # Errors
+/// If writing fails for a reason other than a closed pipe.
+pub fn styled(text: &StyledStr) -> Result<()> {
+    let text = if Screen::of(stdout()).has_colours { text.ansi().to_string() } else { text.to_string() };
+    write(text.as_bytes())
+}
+
+/// Prints a warning, a note or a reason for waiting to standard error, unless the command is to be quiet.
+pub fn aside(text: &str) {
+    if !is_quiet() {
+        to_standard_error(text);
+    }
+}
+
+/// Prints why the command has failed. In a pipe or a file, the error stays on one line.
+pub fn error(text: &str) {
+    to_standard_error(&format!("error: {text}"));
+}
+
+/// Unlike `eprintln!`, this does not panic if the reader has gone.
+fn to_standard_error(text: &str) {
+    let text = Screen::of(stderr()).render(Tone::Plain, &plain_lines(&places::as_typed(text)));
+    let _ = stderr().write_all(text.as_bytes());
+}
+
+/// Breaks a line between words. A command in backquotes stays whole, so that it can be copied.
+pub(super) fn wrap(line: &str, width: usize) -> String {
+    if line.width() <= width {
+        return line.to_owned();
+    }
+    let mut is_command = false;
+    let mut words = line.trim_start().split(|next| {
+        is_command ^= next == '`';
+        next == ' ' && !is_command
+    });
+    let margin = &line[..line.len() - line.trim_start().len()];
+    let mut wrapped = format!("{margin}{}", words.next().unwrap_or_default());
+    let mut used = wrapped.width();
+    for word in words {
+        if used + 1 + word.width() > width {
+            wrapped.extend(["\n    ", margin, word]);
+            used = 4 + margin.len() + word.width();
+        } else {
+            wrapped.extend([" ", word]);
+            used += 1 + word.width();
+        }
+    }
+    wrapped
+}
+
+/// The clauses of one of the hub's messages, which semicolons separate outside quotes and brackets.
+pub(crate) fn clauses(message: &str) -> Vec<&str> {
+    let mut depth = 0_usize;
+    let mut quote = None;
+    let mut is_escaped = false;
+    let is_end = |next: char| {
+        match (quote, next) {
+            _ if std::mem::take(&mut is_escaped) => {}
+            (Some(_), '\\') => is_escaped = true,
+            (Some(open), _) if open == next => quote = None,
+            (None, '"' | '`') => quote = Some(next),
+            (None, '(') => depth += 1,
+            (None, ')') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        next == ';' && depth == 0 && quote.is_none()
+    };
+    message.split(is_end).map(str::trim).filter(|clause| !clause.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_gets_wrapped_lines_with_whole_commands() {
+        let screen = Screen { width: Some(24), has_colours: false };
+        let text = screen.render(Tone::Bad, "  it has failed, so run `fluvial op wait x` again");
+        assert_eq!(text, "  it has failed, so run\n      `fluvial op wait x`\n      again\n");
+    }
+
+    #[test]
+    fn a_label_alone_is_coloured() {
+        let screen = Screen { width: None, has_colours: true };
+        assert_eq!(screen.render(Tone::Plain, "error: no"), "\u{1b}[31merror:\u{1b}[0m no\n");
+        assert_eq!(screen.render(Tone::Good, "yes"), "\u{1b}[32myes\u{1b}[0m\n");
+    }
+
+    #[test]
+    fn semicolons_in_names_and_brackets_end_no_clause() {
+        let message = r#"1 failed: "a;\";b" (cold; restore it); run `x; y`; done"#;
+        assert_eq!(clauses(message), [r#"1 failed: "a;\";b" (cold; restore it)"#, "run `x; y`", "done"]);
+    }
+}

@@ -1,0 +1,59 @@
+//! Writes folders as people do. The hub knows a folder only by its `file://` URI with the real path.
+
+use std::sync::{Mutex, PoisonError};
+
+const FOLDER: &str = "file://";
+
+/// The URIs of the folders on the command line, each with the user's spelling. The longest URI comes first.
+static TYPED: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
+
+/// Remembers how the user has written a folder.
+pub(crate) fn remember(uri: &str, typed: &str) {
+    let typed = typed.trim_end_matches('/');
+    if uri.starts_with(FOLDER) && !typed.is_empty() {
+        // Without its slash, a bare name would look like that of a dataset.
+        let typed = if typed.contains('/') || typed.starts_with('.') { typed.to_owned() } else { format!("./{typed}") };
+        let mut all = TYPED.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push((uri.to_owned(), typed));
+        all.sort_by_key(|(uri, _)| std::cmp::Reverse(uri.len()));
+    }
+}
+
+/// `text` with the folders of the command line as the user has written them.
+#[must_use]
+pub fn as_typed(text: &str) -> String {
+    let all = TYPED.lock().unwrap_or_else(PoisonError::into_inner);
+    all.iter().fold(text.to_owned(), |text, (uri, typed)| replace_path(&text, uri, typed))
+}
+
+/// Like [`as_typed`], and every other folder becomes a path too.
+#[must_use]
+pub fn as_paths(text: &str) -> String {
+    let mut text = as_typed(text);
+    if let Some(home) = std::env::var("HOME").ok().filter(|home| home.len() > 1) {
+        text = replace_path(&text, &format!("{FOLDER}{}", home.trim_end_matches('/')), "~");
+    }
+    text.replace("file:///", "/")
+}
+
+/// Replaces a folder's URI, also at the start of a longer path, but not at the start of a longer name.
+fn replace_path(text: &str, uri: &str, short: &str) -> String {
+    let mut parts = text.split(uri);
+    let mut replaced = parts.next().unwrap_or_default().to_owned();
+    for rest in parts {
+        let is_whole = rest.is_empty() || rest.starts_with(['/', ' ', ',', ';', ':', ')', '"', '`', '\n']);
+        replaced.extend([if is_whole { short } else { uri }, rest]);
+    }
+    replaced
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_names_are_replaced() {
+        let text = "file:///w/a is not file:///w/ab, file:///w/a.old or file:///w/a/b: file:///w/a";
+        assert_eq!(replace_path(text, "file:///w/a", "./a"), "./a is not file:///w/ab, file:///w/a.old or ./a/b: ./a");
+    }
+}
