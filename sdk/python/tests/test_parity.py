@@ -18,12 +18,13 @@ WITHOUT = {
     "is one step of an upgrade": "storage move-keys",
 }
 # The client or the object has these, and Python returns values.
-COMMON = {"help", "kubeconfig", "namespace", "all-namespaces", "output"}
+COMMON = {"help", "kubeconfig", "namespace", "all-namespaces", "output", "quiet", "verbose"}
 STEP = [Flow.run, Run.wait, Cron]
 FS = fluvial.FluvialFileSystem
 KEEP = {f"keep-{period}": "keep" for period in ("last", "hourly", "daily", "weekly", "monthly", "yearly")}
 ACCESS = dict.fromkeys(("profile", "endpoint-url", "no-sign-request"), "options")
 PATTERN_FILES = dict.fromkeys(("include-from", "exclude-from"), "a program reads the file, and passes its lines")
+TOTAL = {"total": "a program adds up the entries; a whole dataset has `files` and `size`"}
 PINNED = [Dataset.at, {"root": "version"}]
 
 # A flag matches a parameter or a method of its name, also in the plural and without `no-`. A dict has the other names;
@@ -31,7 +32,7 @@ PINNED = [Dataset.at, {"root": "version"}]
 COUNTERPARTS = {
     "dataset create": [Client.create_dataset, {"mount": "source", "access-mode": "writable"}],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
-    **{name: [Client.ls, FS.ls, *PINNED, ACCESS, {"long": "detail"}] for name in ("ls", "dataset ls")},
+    **{name: [Client.ls, FS.ls, *PINNED, ACCESS, TOTAL, {"long": "detail"}] for name in ("ls", "dataset ls")},
     "dataset cat": [Dataset.read_bytes, *PINNED],
     "dataset cp": [FS.get, FS.put, *PINNED, dict.fromkeys(("force", "skip-existing"), "fsspec overwrites")],
     "dataset diff": [Dataset.diff, {"exit-code": "an empty list is false"}],
@@ -61,7 +62,13 @@ COUNTERPARTS = {
     ],
     "dataset remove-copy": [Dataset.remove_copy, {"from": "storage"}],
     "cutover": [Dataset.cutover, Client.cutover_lost, *STEP, {"yes": "nothing is asked"}],
-    "restore": [Dataset.restore, *STEP, {"from": "from_dataset"}],
+    "restore": [
+        Dataset.restore,
+        *STEP,
+        {"from": "from_dataset"},
+        {"at": "no method takes a local path: Dataset.at gives a version, whose files FS.get fetches"},
+        {"force": "fsspec overwrites"},
+    ],
     "load": [Dataset.preload, *STEP, {"tier": "page_cache", "metadata": "rescan"}],
     "process": [Dataset.process, fluvial.StepOptions, *STEP, *PINNED, {"script": "work", "time-limit": "timeout"}],
     "protect": [

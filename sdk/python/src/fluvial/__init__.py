@@ -19,6 +19,7 @@ from ._async.run import AsyncRun
 from ._fleet import LocalFleet
 from ._fs.agent import S3Access
 from ._fs.filesystem import FluvialFileSystem
+from ._outcome import Cause
 from ._progress import Progress
 from ._query import QueryResult
 from ._rules import RuleOptions, RulePlan
@@ -72,6 +73,7 @@ __all__ = [
     "AsyncResource",
     "AsyncRun",
     "AsyncStorage",
+    "Cause",
     "Client",
     "Cluster",
     "CommandFailed",

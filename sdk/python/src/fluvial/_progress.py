@@ -1,9 +1,12 @@
 """The progress of an operation, and its bar in terminals and notebooks."""
 
+import sys
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+
+from ._text import human_bytes, human_duration, plain
 
 
 @dataclass(frozen=True)
@@ -22,6 +25,17 @@ class Progress:
     """What limits a running copy: source, line, target, disk or processor."""
     problem: str | None = None
     """What holds the operation up, such as a store that does not answer. The operation resumes by itself."""
+    details: tuple[str, ...] = ()
+    """The lines of the result that follow the message: the counts of files, each cause, and the notes."""
+
+
+def _figures(state: Progress, done: int) -> str:
+    figures = [human_bytes(done) + (f" of {human_bytes(state.bytes_total)}" if state.bytes_total else "")]
+    if state.phase == "Executing" and state.bytes_per_second:
+        figures.append(f"{human_bytes(state.bytes_per_second)}/s")
+    if state.phase == "Executing" and state.eta_seconds:
+        figures.append(f"{human_duration(state.eta_seconds)} left")
+    return ", ".join(figures)
 
 
 @contextmanager
@@ -35,12 +49,20 @@ def reporter(title: str, progress: bool | Callable[[Progress], object]) -> Itera
         warnings.simplefilter("ignore")
         from tqdm.auto import tqdm
 
-    with tqdm(desc=title, unit="B", unit_scale=True, unit_divisor=1024, dynamic_ncols=True) as bar:
+    result: list[str] = []
+    # tqdm writes sizes and times in its own way, so the figures take the place of its unit.
+    with tqdm(desc=title, unit="0 B", bar_format="{l_bar}{bar}| {unit}{postfix}", dynamic_ncols=True) as bar:
 
         def show(state: Progress) -> None:
             bar.total = state.bytes_total or None
             # A process does not count the bytes that it reads, so fill the bar when it completes.
-            bar.update((state.bytes_total if state.phase == "Complete" else state.bytes_done) - bar.n)
-            bar.set_postfix_str(f"{state.phase}: {state.message}" if state.message else state.phase)
+            done = state.bytes_total if state.phase == "Complete" else state.bytes_done
+            bar.unit = _figures(state, done)
+            bar.update(done - bar.n)
+            bar.set_postfix_str(f"{state.phase}: {plain(state.message)}" if state.message else state.phase)
+            # The exception has the details of a failure.
+            result[:] = state.details if state.phase == "Complete" else ()
 
         yield show
+    for line in result:
+        print(f"  {line}", file=sys.stderr)

@@ -52,7 +52,7 @@ class CommandFailed(FluvialError):
 
 
 class OperationFailed(FluvialError):
-    """An operation ended without success. For a process, the message ends with its last output."""
+    """An operation ended without success. The text has its causes and notes, or the last output of a process."""
 
 
 class OperationCancelled(OperationFailed):

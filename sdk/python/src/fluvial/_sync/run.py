@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 from collections import deque
 from collections.abc import Callable, Generator
@@ -11,9 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _kinds as kinds
 from .._fs.session import expire_views
+from .._outcome import Cause, causes, details
 from .._process import FUNCTION_HEADER, RESULT_LINE, unpickle_result
 from .._progress import Progress, reporter
 from .._runner import PICKLED
+from .._text import plain
 from ..errors import ApiError, FluvialError, NotFound, OperationCancelled, OperationFailed, Unavailable
 from .resource import Resource
 
@@ -30,6 +33,11 @@ class Run(Resource):
     _shown = ("phase",)
     # Whether this process started the run. Unpickling runs code, so the results of other runs need `allow_pickle`.
     _started_here = False
+
+    def _repr_html_(self) -> str:
+        lines = [plain(self._waiting_for()), *self.progress.details]
+        text = "\n  ".join([repr(self), *filter(None, lines)])
+        return f"<pre>{html.escape(text)}</pre>"
 
     @property
     def phase(self) -> str:
@@ -51,6 +59,19 @@ class Run(Resource):
         return f"{problem['reason']}: {problem['message']}" if problem else None
 
     @property
+    def causes(self) -> list[Cause]:
+        """Why entries failed, were left out or are only at the target: the gravest causes, each given once.
+
+        `report` lists every entry. In a flow, each `step` has its own causes and notes.
+        """
+        return causes(self.status)
+
+    @property
+    def notes(self) -> list[str]:
+        """What else to know about the outcome, or to do next. Each note is one sentence."""
+        return list(self.status.get("notes", []))
+
+    @property
     def steps(self) -> dict[str, str]:
         """The phase of each step of a flow."""
         return {step["name"]: step.get("phase", "Pending") for step in self.status.get("steps", [])}
@@ -70,6 +91,7 @@ class Run(Resource):
             eta_seconds=counts.get("etaSeconds"),
             bottleneck=counts.get("bottleneck"),
             problem=self.problem,
+            details=tuple(details(self.status)) if self.done or self.status.get("reason") == "Following" else (),
         )
 
     def wait(self, *, progress: bool | Callable[[Progress], object] = False, timeout: float = DAY) -> Self:
@@ -230,6 +252,7 @@ class Run(Resource):
 
     def _failure(self) -> OperationFailed:
         reason, message = self.status.get("reason", ""), self.status.get("message", "")
+        message = "\n  ".join([message, *details(self.status)])
         if self.phase == "Cancelled":
             return OperationCancelled(f"{self.kind} {self.name!r} was cancelled: {message}", reason)
         # Add the details if possible: the failed step may be gone, or the user may not read its log.

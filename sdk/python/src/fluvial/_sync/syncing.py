@@ -62,7 +62,8 @@ def sync_and_wait(
     status = dict(run.status)
     if run.spec.get("dryRun"):
         always = {field: status.get(field) for field in ("changes", "report", "message")}
-        return {**status["plan"], **always, **compact(warnings=status.get("warnings"), targets=status.get("targets"))}
+        if_any = {field: status.get(field) for field in ("notes", "warnings", "targets")}
+        return {**status["plan"], **always, **compact(**if_any)}
     for warning in status.get("warnings", []):
         warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
     return status
