@@ -4,12 +4,21 @@ type Maybe = number | null | undefined;
 export const NONE = '–';
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
+// The command line rounds a half to the even digit, and `toFixed` does not.
+const digits = (count: number) =>
+  new Intl.NumberFormat('en-US', {
+    minimumFractionDigits: count,
+    maximumFractionDigits: count,
+    roundingMode: 'halfEven',
+    useGrouping: false,
+  });
+const [WHOLE, TENTHS] = [digits(0), digits(1)];
 
 export function bytes(value: Maybe): string {
   if (value == null) return NONE;
   let unit = 0;
   while (Math.abs(value) >= 1023.5 && unit < UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
-  return `${value.toFixed(unit === 0 || Math.abs(value) >= 99.95 ? 0 : 1)} ${UNITS[unit] ?? ''}`;
+  return `${(unit === 0 || Math.abs(value) >= 99.95 ? WHOLE : TENTHS).format(value)} ${UNITS[unit] ?? ''}`;
 }
 
 export const signedBytes = (value: number) => (value === 0 ? NONE : (value > 0 ? '+' : '−') + bytes(Math.abs(value)));
@@ -26,8 +35,10 @@ export function amount(value: Maybe): string {
 
 export function duration(seconds: Maybe): string {
   if (seconds == null) return NONE;
-  const whole = Math.max(0, Math.round(seconds));
+  const milliseconds = Math.max(0, Math.round(seconds * 1000));
+  const [tenths, whole] = [Math.round(milliseconds / 100), Math.round(milliseconds / 1000)];
   const minutes = Math.round(whole / 60);
+  if (tenths < 100) return `${(tenths / 10).toFixed(1)} s`;
   if (whole < 60) return `${whole} s`;
   if (minutes < 60) return `${minutes} min`;
   if (minutes < 48 * 60) return `${Math.floor(minutes / 60)} h${minutes % 60 ? ` ${minutes % 60} min` : ''}`;
@@ -48,12 +59,21 @@ export function ago(time: string): string {
   const [then, seconds] = [new Date(time), elapsed(time) ?? 0];
   const clock = then.toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' });
   if (seconds < -60) return `in ${duration(-seconds)}`;
-  if (seconds < 10) return 'just now';
+  if (seconds < 60) return 'just now';
   if (seconds < 3570) return `${duration(seconds)} ago`;
   if (then >= midnight(0)) return `today ${clock}`;
   if (then >= midnight(1)) return `yesterday ${clock}`;
   return then.toLocaleDateString('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
 }
+
+const ESCAPES: Partial<Record<string, string>> = { '\t': '\\t', '\n': '\\n', '\r': '\\r' };
+
+/** The text with escapes for the characters that are invisible, or that reorder the text around them. */
+export const plain = (text: string) =>
+  text.replace(
+    /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu,
+    (found) => ESCAPES[found] ?? `\\u{${found.charCodeAt(0).toString(16)}}`,
+  );
 
 export function place(site: { cloud?: string | null; region?: string | null; cluster?: string | null }): string {
   return [site.cloud, site.region].filter(Boolean).join('/') || (site.cluster ?? NONE);
@@ -93,13 +113,14 @@ export const withControls = (message?: string | null) =>
   message
     ?.replace('`fluvial storage create`', '“New Storage”')
     .replace(/run `fluvial sync [^`]*--to (\S+) --max-delete [^`]*`/g, 'use the dataset’s “Sync…” to $1')
-    .replace(/see `fluvial op report \S+`, and run again with --repair/, 'the dataset’s “Verify” can repair it');
+    .replace(/(see `fluvial op report \S+`, and )?run again with --repair/, 'the dataset’s “Verify” can repair it');
 
 /** An operation's message for a list, where the URI of a copy would push the result out of sight. */
 export const briefly = (message?: string | null, storage?: string | null) =>
   withControls(message)
     ?.replace(/(^|; )\w+:\/\/[^;]+? in (?=\S+ (is|was) )/g, '$1the copy in ')
-    .replace(/^\w+:\/\/[^;]+?(?= is up to date)/, storage ? `the copy in ${storage}` : 'the copy')
+    .replace(/^\w+:\/\/[^;]+?(?= is (up to date|synced))/, storage ? `the copy in ${storage}` : 'the copy')
+    // Only the messages of older hubs have this size.
     .replace(/([\d.]+)(B|[KMGTPE]iB)(?= transferred)/, (_, size: string, unit: string) =>
       bytes(Number(size) * 1024 ** UNITS.indexOf(unit)),
     );

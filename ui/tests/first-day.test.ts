@@ -1,5 +1,6 @@
 // Someone has run `fluvial up` and `fluvial ui`, and does everything else on the page. Each test goes on from the last.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { Page, Route } from 'playwright-core';
 import { assertAccessible, button, link, openFleet, panel, shows, stateIs, table } from './browser.ts';
@@ -205,6 +206,24 @@ pageTest('a Storage is deleted without its files, and a dataset with its copies'
     ['one/', 'two/', ''].map((place) => existsSync(`${fleet.folder}/${place}photos/notes.txt`)),
     [false, true, true],
   );
+});
+
+pageTest('a result has the causes and notes of the command line, as text', '', async (page) => {
+  const [from, to, markup] = [`${fleet.folder}/pipes`, `${fleet.folder}/pipes-copy`, '<img src=x>'];
+  mkdirSync(from);
+  writeFileSync(`${from}/a.txt`, 'first');
+  execFileSync('mkfifo', [`${from}/${markup}`, `${from}/pipe`]);
+  await fluvial('sync', from, '--to', to);
+  writeFileSync(`${to}/b.txt`, 'theirs');
+  writeFileSync(`${from}/b.txt`, 'ours');
+  const printed = await fluvial('sync', from, '--to', to, '--name', 'pipes');
+  await visit(page, 'operations/default/pipes/DataMigrate');
+  const lines = (name: string) => page.getByRole('list', { name }).getByRole('listitem');
+  await shows(lines('Causes'), `2 left out, such as "${markup}"`);
+  assert.ok(printed.includes(`  ${await lines('Causes').innerText()}\n`), printed);
+  await shows(lines('Notes'), 'the sync replaced 1 file that Fluvial did not write');
+  await shows(page.locator('.facts'), 'Changes1 changed, 1 unchangedWritten4 B');
+  await assertAccessible(page);
 });
 
 pageTest(

@@ -3,8 +3,9 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
-import { briefly, csvField, withoutRepeats } from '../src/format.ts';
+import { ago, briefly, bytes, csvField, duration, plural, withControls, withoutRepeats } from '../src/format.ts';
 import { refusalIn } from '../src/hub/old-messages.ts';
+import { appliedChanges, causeLines, changesText, writtenText } from '../src/outcome.ts';
 import { firstRows } from '../src/parquet.ts';
 
 test('saved CSV has no formulas', () => {
@@ -63,5 +64,49 @@ test('a list names a copy by its Storage, and keeps the URI of an error', () => 
     briefly('file:///my disk/p is up to date: 1 added, 163.00B transferred', 'one'),
     'the copy in one is up to date: 1 added, 163 B transferred',
   );
+  assert.equal(briefly('s3://b/p is up to date, except for 2 entries'), 'the copy is up to date, except for 2 entries');
   assert.equal(briefly('s3://b/p cannot be listed', 'one'), 's3://b/p cannot be listed');
+});
+
+test('the advice to repair names the control, in the words of any hub', () => {
+  for (const advice of ['run again with --repair', 'see `fluvial op report x`, and run again with --repair'])
+    assert.equal(withControls(`it is damaged; ${advice}`), 'it is damaged; the dataset’s “Verify” can repair it');
+});
+
+// The cases are those of model/kinds/src/display.rs and model/base/src/text.rs.
+test('sizes, times and counts read as on the command line', () => {
+  const sizes = [0, 1023, 1024, 64_614, 120_376_525, 2 ** 30 - 1].map(bytes);
+  assert.deepEqual(sizes, ['0 B', '1023 B', '1.0 KiB', '63.1 KiB', '115 MiB', '1.0 GiB']);
+  assert.deepEqual([1280, 1792, 102_912].map(bytes), ['1.2 KiB', '1.8 KiB', '100 KiB']);
+  const times = [0.26, 9.96, 59.6, 3590, 11_100, 345_600].map(duration);
+  assert.deepEqual(times, ['0.3 s', '10 s', '1 min', '1 h', '3 h 5 min', '4 days']);
+  const past = [-5, 45, 600].map((seconds) => ago(new Date(Date.now() - seconds * 1000).toISOString()));
+  assert.deepEqual(past, ['just now', 'just now', '10 min ago']);
+  const counts = [0, 1, 999, 1000, 12_004_050].map((value) => plural(value, 'file'));
+  assert.deepEqual(counts, ['0 files', '1 file', '999 files', '1,000 files', '12,004,050 files']);
+});
+
+test('each cause has a line, and the other differences are counted', () => {
+  const secret = { reason: 'Unreadable', count: 1, outcome: 'failed', example: 'a\n\u202e', remedy: 'exclude it' };
+  const pipes = { reason: 'Unsupported', count: 1200, outcome: 'left out', example: 'p', message: 'it is a fifo' };
+  const report = { reasons: { Unreadable: 1, Refused: 3, Added: 5 }, causes: [secret] };
+  assert.deepEqual(causeLines({ report, sourceReport: { reasons: { Unsupported: 1200 }, causes: [pipes] } }), [
+    String.raw`1 failed: "a\n\u{202e}"; exclude it`,
+    '1,200 left out, such as "p" (it is a fifo)',
+    'and 3 more for other causes',
+  ]);
+  assert.deepEqual(causeLines({ report: { reasons: { Added: 5 } } }), []);
+});
+
+test('the report of an earlier agent gives one line, unless the message has it', () => {
+  const [report, line] = [{ leftOut: 2, examples: ['"a" (it is a fifo)'] }, '2 left out, such as "a" (it is a fifo)'];
+  assert.deepEqual(causeLines({ report }), [line]);
+  assert.deepEqual(causeLines({ report, message: `done; ${line}` }), []);
+});
+
+test('changes count the removals that took place', () => {
+  const changes = { added: 4822, removed: 2, removedForeign: 1, compared: 3, bytes: 2048, serverSide: 1024 };
+  assert.equal(changesText(changes), '4,822 added, 3 removed, 3 to compare');
+  assert.equal(changesText(appliedChanges({ changes, account: {} }), true), '4,822 added, 3 found equal');
+  assert.equal(writtenText(changes), '2.0 KiB, 1.0 KiB copied inside the store');
 });

@@ -5,14 +5,17 @@ import type { Operation } from '../hub/kinds.ts';
 import { ONCE } from '../hub/live.ts';
 import { refusalIn } from '../hub/old-messages.ts';
 import { text, useSql } from '../hub/sql.ts';
+import { causeLines, changesText } from '../outcome.ts';
 import { Facts, Notice } from '../parts/basics.tsx';
 import { MAX_REPORTED, type ReportedFile, ReportedFiles } from '../parts/details.tsx';
-import { changesText, PlanDetails } from '../parts/transfer.tsx';
+import { hasRemarks, Remarks, Warnings } from '../parts/outcome.tsx';
+import { PlanDetails } from '../parts/transfer.tsx';
 
 /** Reads a dry run that has ended. Its report of files is below `path`. */
-export async function planOf({ spec, status }: Operation, path: string | undefined, signal: AbortSignal) {
-  const { phase, message = '', plan, changes = {}, refusal } = status ?? {};
-  if (phase !== 'Complete' || !plan) throw new Error(message);
+export async function planOf({ spec, status = {} }: Operation, path: string | undefined, signal: AbortSignal) {
+  const { phase, message = '', plan, changes = {}, refusal } = status;
+  if (phase !== 'Complete' || !plan)
+    throw new Error([message, ...causeLines(status), ...(status.notes ?? [])].join('; '));
   // Reading the report of files needs a separate permission, so the plan is shown even if that fails.
   const files = path ? await lines<ReportedFile>(`${path}/report`, signal, MAX_REPORTED).catch(() => []) : [];
   return {
@@ -21,6 +24,7 @@ export async function planOf({ spec, status }: Operation, path: string | undefin
     files,
     storage: spec.to?.storage?.name ?? '',
     message,
+    status,
     refusal: refusal ?? refusalIn(message),
   };
 }
@@ -35,7 +39,7 @@ export function Plan({
   size: string;
   isCurrent: boolean;
 }) {
-  const { plan, changes, files, message, refusal, storage } = result;
+  const { plan, changes, files, message, refusal, status, storage } = result;
   const monthly = useSql<{ cost: number | null }>(
     `select (${size}) / 1e9 * price_per_gb_month as cost from storages where name = ${text(storage)}`,
     ONCE,
@@ -62,6 +66,12 @@ export function Plan({
         </Notice>
       )}
       {remarks && <Notice tone="warn">{remarks}</Notice>}
+      {hasRemarks(status) && (
+        <Notice tone="warn">
+          <Remarks status={status} />
+        </Notice>
+      )}
+      <Warnings status={status} />
       {plan.cost == null && <Notice tone="warn">{plan.unpriced?.join('; ')}</Notice>}
       <PlanDetails plan={plan} />
       <details class="padded">

@@ -29,10 +29,24 @@ export interface Condition {
 export const condition = (status: { conditions?: Condition[] } | undefined, type: string, value = 'True') =>
   status?.conditions?.find((it) => it.type === type && it.status === value);
 
+/** The entries of a report that have one cause. */
+export interface Cause {
+  reason: string;
+  count: number;
+  /** What has become of the entries, such as `left out`. */
+  outcome: string;
+  /** The path of the first entry, which `message` is about. */
+  example: string;
+  message?: string;
+  remedy?: string;
+}
+
 export interface ReportSummary {
   failed?: number;
   leftOut?: number;
   reasons?: Record<string, number>;
+  examples?: string[];
+  causes?: Cause[];
 }
 
 /** How a source or a Storage is reached. */
@@ -179,7 +193,8 @@ export interface Plan {
 }
 
 export type Changes = Partial<
-  Record<'added' | 'changed' | 'renamed' | 'removed' | 'compared' | 'unchanged' | 'replacedForeign', number>
+  Record<'added' | 'changed' | 'renamed' | 'removed' | 'compared' | 'unchanged' | 'locked', number> &
+    Record<'replacedForeign' | 'removedForeign' | 'bytes' | 'serverSide' | 'wireBytes' | 'savedBytes', number>
 >;
 
 export interface Progress {
@@ -232,6 +247,8 @@ export interface Operation {
     phase?: string;
     reason?: string;
     message?: string;
+    notes?: string[];
+    warnings?: string[];
     problem?: { reason: string; message: string; since: string };
     executor?: string;
     progress?: Progress;
@@ -239,12 +256,15 @@ export interface Operation {
     finishedTime?: string;
     conditions?: Condition[];
     report?: ReportSummary;
+    sourceReport?: ReportSummary;
     plan?: Plan;
     refusal?: { reason: string; message: string };
     changes?: Changes;
+    /** A pass that was stopped before it wrote has none. */
+    account?: { removed?: number };
     follow?: { lagSeconds?: number; passes?: number; failures?: number };
     copies?: { report?: ReportSummary }[];
-    targets?: { storage: string; operation?: string; phase?: string; message?: string }[];
+    targets?: { storage: string; operation?: string; phase?: string; message?: string; changes?: Changes }[];
     tables?: { path: string; metadata?: string; problem?: string }[];
     steps?: StepStatus[];
     runs?: { nextScheduleTime?: string };

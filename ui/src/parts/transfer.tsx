@@ -1,6 +1,6 @@
 // The progress of an operation, and the plan of a copy with its price.
 import { amount, bytes, count, duration, place, plural, rate } from '../format.ts';
-import { type Changes, condition, hasEnded, movesFiles, type Operation, type Plan } from '../hub/kinds.ts';
+import { condition, hasEnded, movesFiles, type Operation, type Plan } from '../hub/kinds.ts';
 import { Meter, Notice, toneOf } from './basics.tsx';
 import { Table } from './table.tsx';
 
@@ -33,11 +33,6 @@ export function ProgressBar({ operation }: { operation: Operation }) {
       <p class="figures">{figures.length > 0 ? figures.map((figure) => <span>{figure}</span>) : !problem && message}</p>
     </div>
   );
-}
-
-export function changesText(changes: Changes = {}): string {
-  const names = ['added', 'changed', 'renamed', 'removed', 'compared', 'unchanged'] as const;
-  return names.flatMap((name) => (changes[name] ? [`${count(changes[name])} ${name}`] : [])).join(', ');
 }
 
 export function PlanDetails({ plan }: { plan: Plan }) {

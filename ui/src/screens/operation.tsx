@@ -6,10 +6,12 @@ import { command, count, duration, elapsed, inNamespace, inWords, withControls }
 import { pathOf } from '../hub/discovery.ts';
 import { condition, datasetOf, hasEnded, movesFiles, type Operation, OPERATION_KINDS, verbOf } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
+import { appliedChanges, changesText, writtenText } from '../outcome.ts';
 import { Badge, Facts, Header, Loaded, Notice, Panel, Time, toneOf } from '../parts/basics.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
+import { Remarks, Warnings } from '../parts/outcome.tsx';
 import { Table } from '../parts/table.tsx';
-import { changesText, PlanDetails, ProgressBar, stateOf } from '../parts/transfer.tsx';
+import { PlanDetails, ProgressBar, stateOf } from '../parts/transfer.tsx';
 import { clusterHref, datasetHref, operationHref } from '../route.ts';
 import { FlowSteps } from './flow.tsx';
 import { Log } from './log.tsx';
@@ -24,7 +26,11 @@ function Details({ operation }: { operation: Operation }) {
   const reports = [status.report, ...(status.copies ?? []).map((copy) => copy.report)];
   const { filesDone = 0, filesTotal, bytesTotal } = status.progress ?? {};
   const executor = status.executor ?? status.plan?.executor;
-  const isApplied = !spec.dryRun && (state === 'Complete' || state === 'Following');
+  const isApplied =
+    !spec.dryRun && (state === 'Complete' || state === 'Following' || (state === 'Failed' && !!status.account));
+  // While a pass runs, its report is a plan.
+  const hasResult = hasEnded(operation) || state === 'Following' || !!status.follow?.failures;
+  const changes = isApplied ? appliedChanges(status) : status.changes;
   const op = (verb: string) => command('op', verb, name, ...inNamespace(namespace));
   return (
     <>
@@ -34,8 +40,10 @@ function Details({ operation }: { operation: Operation }) {
           title={state === 'Complete' ? undefined : inWords(state === 'Paused' ? state : outcome.reason)}
         >
           {withControls(outcome.message)}
+          {hasResult && <Remarks status={status} />}
         </Notice>
       )}
+      <Warnings status={status} />
       {(!!bytesTotal || status.follow) && movesFiles(kind) && <ProgressBar operation={operation} />}
       <Facts
         of={{
@@ -46,7 +54,8 @@ function Details({ operation }: { operation: Operation }) {
           'Runs in': executor && <a href={clusterHref(executor)}>{executor}</a>,
           'Part of': owner && <a href={operationHref(owner.kind, namespace, owner.name)}>{owner.name}</a>,
           Files: movesFiles(kind) && filesTotal && `${count(filesDone)} of ${count(filesTotal)}`,
-          [isApplied ? 'Changes' : 'Planned changes']: changesText(status.changes),
+          [isApplied ? 'Changes' : 'Planned changes']: changesText(changes, isApplied),
+          Written: isApplied && writtenText(changes),
           Schedule: spec.schedule,
           'Next run': status.runs?.nextScheduleTime && <Time value={status.runs.nextScheduleTime} />,
           Started: status.startedTime && <Time value={status.startedTime} />,
@@ -73,6 +82,11 @@ function Details({ operation }: { operation: Operation }) {
                 ),
               },
               { title: 'State', cell: (it) => <Badge state={it.phase} /> },
+              {
+                title: 'Changes',
+                class: 'prose wide',
+                cell: (it) => it.phase === 'Complete' && changesText(it.changes, !spec.dryRun),
+              },
               { title: 'Message', class: 'fill prose', cell: (it) => it.message },
             ]}
           />

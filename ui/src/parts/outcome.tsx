@@ -1,0 +1,42 @@
+// What follows an operation's message: each cause once, the notes, and the warnings.
+import { plain, withControls } from '../format.ts';
+import type { Operation } from '../hub/kinds.ts';
+import { causeLines } from '../outcome.ts';
+import { Notice } from './basics.tsx';
+
+interface Given {
+  status: NonNullable<Operation['status']>;
+}
+
+function Lines({ label, lines }: { label: string; lines: (string | undefined)[] }) {
+  if (lines.length === 0) return null;
+  return (
+    <ul class="remarks" aria-label={label}>
+      {lines.map((line) => (
+        <li>{line}</li>
+      ))}
+    </ul>
+  );
+}
+
+export const hasRemarks = (status: Given['status']) => !!status.notes?.length || causeLines(status).length > 0;
+
+export const Remarks = ({ status }: Given) => (
+  <>
+    <Lines label="Causes" lines={causeLines(status)} />
+    <Lines label="Notes" lines={(status.notes ?? []).map(plain).map(withControls)} />
+  </>
+);
+
+/** Leaves out the warnings that an older hub has put into the message. */
+export const Warnings = ({ status: { warnings = [], message = '' } }: Given) => (
+  <>
+    {warnings
+      .filter((warning) => !message.includes(warning))
+      .map((warning) => (
+        <Notice key={warning} tone="warn">
+          {warning}
+        </Notice>
+      ))}
+  </>
+);
