@@ -501,3 +501,18 @@ async fn a_marker_that_no_include_selects_is_not_left_out() {
     let account = report.account.unwrap();
     assert_eq!((account.copied, account.left_out), (1, 0), "{}", report.files.line());
 }
+
+// Promise: accounts/listed
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_beside_a_directory_is_refused_with_the_directory_above_it() {
+    let buckets = Buckets::new();
+    for key in ["old/top/twin", "old/top/twin/file", "old/free", "new/top"] {
+        buckets.put(key, b"1");
+    }
+
+    let report = buckets.run(buckets.pass(None)).await;
+
+    assert_eq!(buckets.reported(&report.files, FileReason::Missing), [""; 0]);
+    assert_eq!(buckets.reported(&report.files, FileReason::Refused), ["top", "top/twin", "top/twin", "top/twin/file"]);
+    assert_eq!(buckets.keys("new/"), ["free", "top"]);
+}

@@ -24,6 +24,18 @@ use crate::records::listing::{Listed, PAGE, Rows, tag_in};
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
+/// Whether a path stands for an object beside a directory, and a directory above both cannot be made. Written without its
+/// directory, the object would be listed as a plain file, and so seem to be missing.
+fn is_key_in_refused_directory(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+    let parent = raw_keys::shadowed_path(path).and_then(|shadowed| shadowed.parent());
+    for directory in std::iter::successors(parent, RelativePath::parent) {
+        if shared.listing.reported(&directory)? == Some(FileReason::Refused) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Fills [`Shared::steps`] and returns their sums.
 pub(super) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError> {
     if let Mode::Mirror { previous: Some(root), .. } = shared.job.mode {
@@ -220,7 +232,8 @@ impl Planner<'_> {
                 && listed.is_none()
                 && shared.at_target.reported(&row.path)?.is_some()
                 && !shared.steps.is_obstructed(&row.path)?;
-            if obstructed.is_some() || is_hidden || reported == Some(FileReason::Refused) {
+            let is_blocked = is_hidden || (has_report && is_key_in_refused_directory(shared, &row.path)?);
+            if obstructed.is_some() || is_blocked || reported == Some(FileReason::Refused) {
                 if reported != Some(FileReason::Refused) {
                     shared.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
                 }
