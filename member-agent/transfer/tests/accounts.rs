@@ -183,7 +183,7 @@ async fn a_loss_is_reported_by_every_pass_until_its_object_is_mended_or_gone() {
             ["MetadataDropped kept", "MetadataDropped removed", "MetadataDropped untagged"]
         );
     }
-    assert_eq!(account(&idle).qualify("equal"), "equal, except for 3 without some of their metadata");
+    assert_eq!(account(&idle).qualify("equal"), "equal, except for 3 entries");
 
     source.open_in_place().unwrap().remove(&path("removed")).await.unwrap();
     minio.put("source/untagged", b"written again").await;
@@ -214,9 +214,12 @@ async fn the_result_of_an_interrupted_pass_includes_the_work_and_the_losses_of_a
         let bench = Bench::new();
         let context = bench.context();
         let cancel = context.cancel.clone();
+        let progress = context.progress.subscribe();
         let reads = AtomicUsize::new(0);
         let pausing = Proxy::start(minio.port, move |asked| {
-            if asked.is_download() && reads.fetch_add(1, Ordering::SeqCst) == 20 {
+            if asked.is_download() && reads.fetch_add(1, Ordering::SeqCst) >= 20 {
+                // An upload whose answer the pause cuts off would count as found equal, and not as added.
+                futures::executor::block_on(progress.clone().wait_for(|progress| progress.files_done >= 20)).ok();
                 cancel.cancel();
             }
             Act::Pass
