@@ -6,6 +6,7 @@ pub(crate) mod backup;
 pub(crate) mod catalog;
 pub(crate) mod cluster;
 pub(crate) mod completion;
+mod copy_state;
 pub(crate) mod cutover;
 pub(crate) mod dataset;
 pub(crate) mod delete;

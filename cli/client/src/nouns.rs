@@ -54,7 +54,7 @@ fn describe(verb: &str, noun: &str) -> VerbHelp {
     let (about, arguments) = match verb {
         "list" => (format!("List the {noun}s"), ""),
         "get" => (format!("Show one {noun}, or all"), " NAME -o yaml"),
-        "describe" => (format!("Show a {noun} in detail, with its events"), " NAME"),
+        "describe" => (format!("Sum up a {noun}, with its problems and events"), " NAME"),
         "edit" => (format!("Edit a {noun} in $EDITOR"), " NAME"),
         "label" => (format!("Set or remove labels of a {noun}"), " NAME team=vision"),
         _ => (format!("Delete a {noun}"), " NAME --wait"),

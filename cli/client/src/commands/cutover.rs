@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use fluvial_kinds::cutover_plan::Loss;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
@@ -16,6 +16,7 @@ use super::operation::{ScheduleArgs, StartArgs};
 use super::sync::{MirrorArgs, seconds};
 use crate::args::duration;
 use crate::client::{self, JSON};
+use crate::location::is_location;
 use crate::output;
 
 #[derive(Debug, Args)]
@@ -85,6 +86,10 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         copy,
         start,
     } = arguments;
+    ensure!(
+        !to.as_deref().is_some_and(is_location),
+        "--to takes the name of the Storage that has the copy, not its place; `fluvial storage list` shows the names"
+    );
     let spec_of = |dataset: &str, to: Option<&str>| DataMigrateSpec {
         undo,
         abandon_changes,

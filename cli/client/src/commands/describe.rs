@@ -1,23 +1,29 @@
-//! `fluvial describe`: a human-readable view of one object and its events.
+//! `fluvial describe`: a summary of one object, and its events. Kinds without a summary show their spec and status.
+
+mod dataset;
+mod operation;
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
-use fluvial_kinds::kinds::CacheLocation;
+use fluvial_kinds::kinds::{CacheLocation, OPERATIONS};
 use fluvial_kinds::meta::LAST_APPLIED;
+use jiff::Timestamp;
 use kube::Client;
 use serde_json::{Map, Value};
 
+use super::copy_state::when;
 use super::get::{self, ObjectFilter};
 use super::query;
 use crate::args::Namespace;
-use crate::client::{self, JSON, TABLE};
-use crate::kinds::Kinds;
-use crate::{objects, output};
+use crate::client::{self, JSON};
+use crate::kinds::{Kind, Kinds};
+use crate::objects;
+use crate::output::{self, Line, Tone};
 
-/// Each route that is shown costs a request.
-const MAX_ROUTES: usize = 20;
+/// Each cache that is shown costs a request.
+const MAX_CACHES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -26,59 +32,114 @@ pub struct Arguments {
     name: String,
     #[command(flatten)]
     namespace: Namespace,
+    /// Print the whole object instead.
+    #[arg(short, long, value_enum, default_value_t)]
+    output: output::Form,
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    show(&client, &arguments.kind, arguments.namespace.of(&client), &arguments.name).await
+    show(&client, &arguments.kind, arguments.namespace.of(&client), &arguments.name, arguments.output).await
 }
 
 /// Prints an object and its events.
-pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str) -> Result<()> {
+pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str, form: output::Form) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(kind)?;
+    let flag = if namespace == client.default_namespace() { String::new() } else { format!(" -n {namespace}") };
     let mut object =
-        client::get(client, &client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]), JSON).await?;
+        match client::get(client, &client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]), JSON).await {
+            Err(failure) if failure.is_not_found() => {
+                bail!("{failure}; `fluvial get {}{flag}` lists them", kind.plural)
+            }
+            object => object?,
+        };
     if kind.is_secret() {
         output::hide_secrets(&mut object);
     }
+    if form != output::Form::Table {
+        return output::value(&object, form);
+    }
+    let summary = match kind.kind.as_str() {
+        "Dataset" => Some(dataset::summary(&objects::decode(&object)?, &flag)),
+        "Cluster" | "Storage" => Some(columns(client, kind, &object).await?),
+        name if OPERATIONS.iter().any(|info| info.kind == name) => {
+            Some(operation::summary(&object, client.default_namespace())?)
+        }
+        _ => None,
+    };
+    match summary {
+        Some(summary) => output::say(&[summary, lifecycle(&object)].concat())?,
+        None => output::print(&text(&object)?)?,
+    }
     let events = match events(client, &kinds, &object).await {
-        Err(error) if client::is_forbidden(&error) => Some("Events: you may not list them\n".to_owned()),
+        Err(error) if client::is_forbidden(&error) => vec![Line::plain("Events: you may not list them")],
         events => events?,
     };
     // A user who may read the object may still lack the right to query its caches.
-    let routes = Box::pin(routes(client, namespace, &object)).await.unwrap_or_default();
-    output::print(&format!("{}{routes}{}", text(&object)?, events.unwrap_or_else(|| "Events: none\n".to_owned())))
+    let caches = Box::pin(caches(client, namespace, &object)).await.unwrap_or_default();
+    output::say(&[caches, events].concat())
 }
 
-/// How the first caches of a dataset, or of the datasets that a Placement names, get their files.
-async fn routes(client: &Client, namespace: &str, object: &Value) -> Result<String> {
+/// The summary of an object whose row in a list says what matters, followed by its unmet conditions.
+async fn columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Line>> {
+    let which = ObjectFilter { name: object["metadata"]["name"].as_str(), ..ObjectFilter::default() };
+    let cells = get::cells(client, kind, which).await?;
+    let fact =
+        |(heading, cell): &(String, String)| Line::fact(if heading == "Name" { &kind.kind } else { heading }, cell);
+    let mut lines: Vec<Line> = cells.iter().filter(|(_, cell)| !cell.is_empty()).map(fact).collect();
+    for condition in object["status"]["conditions"].as_array().into_iter().flatten() {
+        let message = output::cell(&condition["message"]);
+        let is_unmet = condition["status"] == if condition["type"] == "Stalled" { "True" } else { "False" };
+        if is_unmet && condition["type"] != "Reconciling" && !lines.iter().any(|line| line.text.contains(&message)) {
+            lines.push(Line { tone: Tone::Bad, ..Line::fact("Problem", &message) });
+        }
+    }
+    Ok(lines)
+}
+
+/// The labels that people have given to an object, and whether it is being deleted.
+fn lifecycle(object: &Value) -> Vec<Line> {
+    let metadata = &object["metadata"];
+    let labels =
+        metadata["labels"].as_object().into_iter().flatten().filter(|(key, _)| !key.starts_with("fluvial.io/"));
+    let labels: Vec<String> = labels.map(|(key, value)| format!("{key}={}", output::cell(value))).collect();
+    let mut lines = Vec::from_iter((!labels.is_empty()).then(|| Line::fact("Labels", &labels.join(", "))));
+    lines.extend(metadata["deletionTimestamp"].as_str().map(|time| Line::fact("Deleting", &format!("since {time}"))));
+    lines
+}
+
+/// The first caches of a dataset, or of the datasets that a Placement names, and how they get their files.
+async fn caches(client: &Client, namespace: &str, object: &Value) -> Result<Vec<Line>> {
     let datasets = match object["kind"].as_str() {
         Some("Dataset") => std::slice::from_ref(&object["metadata"]["name"]),
         Some("Placement") => object["spec"]["datasets"]["names"].as_array().map_or(&[][..], Vec::as_slice),
-        _ => return Ok(String::new()),
+        _ => return Ok(Vec::new()),
     };
     // Valid names need no escapes.
     let names = datasets.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("', '");
     let sql = format!(
         "select dataset || '.' || cluster as name from cache_locations \
-         where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_ROUTES}"
+         where namespace = '{namespace}' and dataset in ('{names}') order by 1 limit {MAX_CACHES}"
     );
     let caches: Vec<Value> =
         serde_json::from_slice(&query::ask(client, &sql, query::Form::Json, "linearizable").await?)?;
-    let mut rows = Vec::new();
+    let mut lines = Vec::new();
     for name in caches.iter().filter_map(|cache| cache["name"].as_str()) {
-        let status = objects::get::<CacheLocation>(client, namespace, name).await?.and_then(|cache| cache.status);
-        let route = status.map(|status| status.route).filter(|route| !route.is_empty());
-        rows.extend(route.map(|route| format!("  {name}: {}\n", output::plain(&route))));
+        let Some(CacheLocation { spec, status, .. }) = objects::get(client, namespace, name).await? else { continue };
+        let status = status.unwrap_or_default();
+        let route = if status.route.is_empty() { String::new() } else { format!(", {}", status.route) };
+        let size = output::bytes(status.cached_bytes);
+        let text = format!("{} in {} is {}, with {size}{route}", spec.dataset, spec.cluster, status.phase);
+        lines.push(Line::fact("Cache", &text));
     }
-    let heading = if caches.len() == MAX_ROUTES { "Routes of the first caches" } else { "Routes" };
-    Ok(if rows.is_empty() { String::new() } else { format!("{heading}:\n{}", rows.concat()) })
+    lines.extend((caches.len() == MAX_CACHES).then(|| Line::note("`fluvial get cachelocations` lists all caches")));
+    Ok(lines)
 }
 
-/// The indented table of an object's events; `None` if it has no events.
-async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option<String>> {
-    let Ok(kind) = kinds.named("events") else { return Ok(None) };
+/// An object's events, the oldest first.
+async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Vec<Line>> {
+    let Ok(kind) = kinds.named("events") else { return Ok(Vec::new()) };
     let meta = |field: &str| {
         object.get("metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default().to_owned()
     };
@@ -87,9 +148,22 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Option
     // The events of a cluster-scoped object may be in any namespace.
     let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
     let which = ObjectFilter { namespace, fields: Some(&fields), ..ObjectFilter::default() };
-    let table = get::fetch(client, kind, which, TABLE).await?;
-    let shown = ObjectFilter { namespace: Some(""), ..which };
-    Ok(get::text(&table, kind, shown, false, false).map(|text| format!("Events:\n{}", indented(&text))))
+    let list = get::fetch(client, kind, which, JSON).await?;
+    let mut events: Vec<&Value> = list["items"].as_array().into_iter().flatten().collect();
+    let time = |event: &Value| event["lastTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    let revision = |event: &Value| output::cell(&event["metadata"]["resourceVersion"]).parse::<u64>().ok();
+    events.sort_by_key(|event| (time(event), revision(event)));
+    let line = |event: &&Value| {
+        let [reason, message] = ["reason", "message"].map(|field| output::cell(&event[field]));
+        let time = time(event).map_or_else(|| "once".to_owned(), when);
+        if event["type"] == "Warning" {
+            Line::new(Tone::Warning, format!("  {time}, Warning: {reason}: {message}"))
+        } else {
+            Line::plain(format!("  {time}, {reason}: {message}"))
+        }
+    };
+    let heading = (!events.is_empty()).then(|| Line::plain("Events:"));
+    Ok(heading.into_iter().chain(events.iter().map(line)).collect())
 }
 
 /// Formats an object's metadata, spec, status and conditions.
@@ -137,7 +211,7 @@ fn text(object: &Value) -> Result<String> {
         let keys = ["type", "status", "reason", "lastTransitionTime", "message"];
         let row = |c: &Value| keys.iter().map(|key| c.get(key).map(output::cell).unwrap_or_default()).collect();
         out.push_str("Conditions:\n");
-        out.push_str(&indented(&output::table(&headings, list.iter().map(row).collect(), &[])));
+        out.push_str(&output::table(&headings, list.iter().map(row).collect(), &[]));
     }
     Ok(out)
 }
@@ -184,7 +258,7 @@ mod tests {
             text(&object).unwrap(),
             "Name:         s\nKind:         Storage\nAPI version:  fluvial.io/v1alpha1\nUID:          u\nGeneration:   2\n\
              Labels:\n  a: b\nSpec:\n  uri: s3://bucket\n  options: {}\nStatus:\n  homes: 0\n\
-             Conditions:\n  TYPE    STATUS   REASON   SINCE   MESSAGE\n  Ready   False    Away     T       gone\n"
+             Conditions:\nTYPE    STATUS   REASON   SINCE   MESSAGE\nReady   False    Away     T       gone\n"
         );
     }
 }

@@ -84,10 +84,7 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
         Form::Table | Form::Wide => {
             let mut shown = Vec::new();
             for kind in kinds {
-                let table = match columns::of(&kind.kind) {
-                    Some(convert) => fetch_visible(client, kind, which, JSON, convert).await?,
-                    None => fetch_visible(client, kind, which, TABLE, Ok).await?,
-                };
+                let table = fetch_table(client, kind, which).await?;
                 match text(&table, kind, which, form == Form::Wide, kinds.len() > 1) {
                     Some(text) => shown.push(text),
                     None if kinds.len() > 1 => {}
@@ -126,6 +123,31 @@ pub(crate) async fn show(client: &Client, kinds: &[&Kind], which: ObjectFilter<'
             }
             output::print(&lines)
         }
+    }
+}
+
+async fn fetch_table(client: &Client, kind: &Kind, which: ObjectFilter<'_>) -> Result<Value> {
+    match columns::of(&kind.kind) {
+        Some(convert) => fetch_visible(client, kind, which, JSON, convert).await,
+        None => fetch_visible(client, kind, which, TABLE, Ok).await,
+    }
+}
+
+/// The cells of one object's row, each with its heading.
+pub(crate) async fn cells(client: &Client, kind: &Kind, which: ObjectFilter<'_>) -> Result<Vec<(String, String)>> {
+    let table = fetch_table(client, kind, which).await?;
+    let cell = |column: &Column<'_>| (column.name.to_owned(), cell(&table, &table["rows"][0], column.index, false));
+    Ok(columns(&table, false).iter().map(cell).collect())
+}
+
+/// The text of a cell. With `-o wide` it is exact, and otherwise written for people.
+fn cell(table: &Value, row: &Value, index: usize, wide: bool) -> String {
+    let (cell, definition) = (&row["cells"][index], &table["columnDefinitions"][index]);
+    match (cell.as_u64(), byte_unit(definition)) {
+        _ if wide => output::cell(cell),
+        (Some(bytes), Some(unit)) => format!("{}{unit}", output::bytes(bytes)),
+        (Some(files), None) if definition["name"] == "Files" => output::number(files),
+        _ => output::places::as_paths(&output::cell(cell)),
     }
 }
 
@@ -239,14 +261,9 @@ pub(crate) fn text(table: &Value, kind: &Kind, which: ObjectFilter<'_>, wide: bo
     let everywhere = kind.namespaced && which.namespace.is_none();
     let mut lines = Vec::new();
     for row in rows(table) {
-        let cells = row.get("cells").and_then(Value::as_array);
         let mut line = if everywhere { vec![output::plain(meta(row, "namespace"))] } else { Vec::new() };
         line.extend(columns.iter().map(|Column { index, .. }| {
-            let cell = cells.and_then(|cells| cells.get(*index)).unwrap_or(&Value::Null);
-            let text = match cell.as_u64().zip(byte_unit(&table["columnDefinitions"][*index])) {
-                Some((bytes, unit)) if !wide => format!("{}{unit}", output::bytes(bytes)),
-                _ => output::cell(cell),
-            };
+            let text = cell(table, row, *index, wide);
             if full && *index == 0 { kind.object(&text) } else { text }
         }));
         lines.push(line);

@@ -1,20 +1,21 @@
 //! `fluvial op`: operations that run or have run.
 
+mod list;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use fluvial_kinds::display::age;
-use fluvial_kinds::kinds::{DataBackup, DataLoad, DataMigrate, DataProcess, DataRestore, OPERATIONS};
-use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_kinds::kinds::{DataBackup, DataMigrate, DataRestore, OPERATIONS};
+use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use jiff::Timestamp;
 use kube::Client;
 use serde_json::{Value, json};
 
 use super::get::{self, ObjectFilter};
-use super::{delete, describe, edit, operation, process, report};
+use super::{delete, describe, edit, operation, outcome, process, report};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::{Kind, Kinds};
@@ -32,8 +33,14 @@ pub enum Command {
         #[arg(short, long, value_enum, default_value_t)]
         output: get::Form,
     },
-    /// Show an operation in detail, with its events.
-    Describe(Target),
+    /// Show how far an operation has come, or how it has ended.
+    Describe {
+        #[command(flatten)]
+        target: Target,
+        /// Print the whole object instead.
+        #[arg(short, long, value_enum, default_value_t)]
+        output: output::Form,
+    },
     /// Edit an operation in $EDITOR.
     Edit(Target),
     /// Delete an operation or a schedule; one that is running is cancelled.
@@ -104,12 +111,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if !matches!(output, get::Form::Table | get::Form::Wide) {
                 return get::show(&client, &kinds, which, output).await;
             }
-            list(&client, &kinds, which, output == get::Form::Wide).await
+            list::print(&client, &kinds, which, output == get::Form::Wide).await
         }
-        Command::Describe(Target { name, namespace }) => {
+        Command::Describe { target: Target { name, namespace }, output } => {
             let namespace = namespace.of(&client);
             let info = operation::find(&client, namespace, &name).await?;
-            describe::show(&client, info.plural, namespace, &name).await
+            describe::show(&client, info.plural, namespace, &name, output).await
         }
         Command::Edit(Target { name, namespace }) => {
             let namespace = namespace.of(&client);
@@ -144,11 +151,13 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         }
         Command::Cancel { name, namespace } => {
             let namespace = namespace.of(&client);
-            let info = change(&client, namespace, &name, "cancel", true).await?;
-            let what = match info.kind {
-                kind if kind == DataLoad::INFO.kind => "data already loaded stays cached",
-                kind if kind == DataProcess::INFO.kind => "its process is stopped",
-                _ => "its partial output is removed, unless it is a sync",
+            let cancelled = change(&client, namespace, &name, "cancel", true).await?;
+            let what = match outcome::work_of(&cancelled).as_str() {
+                "load" => "data already loaded stays cached",
+                "process" => "its process is stopped",
+                "sync" | "cutover" => "the files that it has copied stay",
+                "verify" => "it checks no more files",
+                _ => "its partial output is removed",
             };
             output::print(&format!("operation \"{name}\" is being cancelled: {what}"))
         }
@@ -185,66 +194,14 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<S
     started.chain([(info.kind, name)]).filter_map(path).collect()
 }
 
-/// Prints the operations of all kinds in one table.
-async fn list(client: &Client, kinds: &[&Kind], which: ObjectFilter<'_>, wide: bool) -> Result<()> {
-    let time = |value: &Value| value.as_str().and_then(|text| text.parse::<Timestamp>().ok());
-    let mut rows = Vec::new();
-    for kind in kinds {
-        let list = get::fetch(client, kind, which, JSON).await?;
-        for item in list["items"].as_array().into_iter().flatten() {
-            let (metadata, status) = (&item["metadata"], &item["status"]);
-            let created = time(&metadata["creationTimestamp"]);
-            let bytes = |field: &str| status["progress"][field].as_u64().unwrap_or(0);
-            let why = if status["problem"].is_object() { &status["problem"] } else { status };
-            let mut reason = vec![output::cell(&why["reason"]), output::cell(&why["message"])];
-            reason.retain(|part| !part.is_empty());
-            let row = [
-                output::cell(&metadata["namespace"]),
-                output::cell(&metadata["name"]),
-                match item["spec"]["mode"].as_str() {
-                    Some(mode @ ("sync" | "verify" | "cutover")) => mode.to_owned(),
-                    _ => kind.singular.trim_start_matches("data").to_owned(),
-                },
-                operation::dataset_of(item).map_or_else(|| "-".to_owned(), output::plain),
-                output::plain(status["phase"].as_str().unwrap_or("Pending")),
-                // A job does not report progress.
-                output::percent(
-                    bytes("bytesDone"),
-                    if kind.kind == DataProcess::INFO.kind { 0 } else { bytes("bytesTotal") },
-                ),
-                created.map(|created| age(created, Timestamp::now().max(created))).unwrap_or_default(),
-                reason.join(": "),
-            ];
-            // Creation times are whole seconds. Operations from the same second are ordered by their last change.
-            let revision = metadata["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());
-            rows.push(((created, revision), row));
-        }
-    }
-    if rows.is_empty() {
-        eprintln!("no operations found");
-        return Ok(());
-    }
-    rows.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
-    let first = usize::from(which.namespace.is_some());
-    let headings = ["NAMESPACE", "NAME", "KIND", "DATASET", "PHASE", "DONE", "AGE", "REASON"].map(str::to_owned);
-    let rows = rows.iter().map(|(_, row)| row[first..].to_vec()).collect();
-    let table = if wide { output::full_table } else { output::table };
-    output::print(&table(&headings[first..], rows, &[]))
-}
-
 /// Sets a boolean field in an operation's spec, and returns the operation's kind.
 ///
 /// # Errors
 /// If the API call fails.
-async fn change(
-    client: &Client,
-    namespace: &str,
-    name: &str,
-    field: &str,
-    requested: bool,
-) -> Result<&'static KindInfo> {
+async fn change(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
     let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;
-    client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
-    Ok(info)
+    client::write(client, Method::PATCH, &operation::path(info, namespace, name)?, Some((MERGE_PATCH, &patch)))
+        .await
+        .map_err(Into::into)
 }

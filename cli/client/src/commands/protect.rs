@@ -1,5 +1,7 @@
 //! `fluvial protect`: creates or changes a CopyRule, or shows what it would do.
 
+mod summary;
+
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use clap::Args;
 use fluvial_kinds::display::amount;
 use fluvial_kinds::kinds::copyrule::{DatasetPlan, RETRY_REQUESTED, RulePlan};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
-use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, Home, Storage, StorageChoice};
+use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, DatasetChoice, Storage, StorageChoice};
 use fluvial_kinds::meta::{Condition, ConditionStatus, ObjectMeta};
 use fluvial_kinds::readiness::READY;
 use fluvial_kinds::resource::Resource as _;
@@ -27,8 +29,9 @@ use crate::args::{Namespace, duration};
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::kinds::in_path;
 use crate::location::is_location;
+use crate::objects;
+use crate::output::{self, Line};
 use crate::wait::{self, Check, WaitReason, interruptible};
-use crate::{objects, output};
 
 /// The maximum number of datasets for which the command explains why the rule cannot be met.
 const EXPLAINED: usize = 3;
@@ -163,10 +166,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let rule = objects::decode::<CopyRule>(&stored)?;
     let name = &rule.metadata.name;
     plan.iter().flat_map(losses).for_each(|line| eprintln!("warning: {line}"));
-    if is_table {
-        output::print(&format!("copyrule.fluvial.io/{name} {outcome}"))?;
+    let waits = arguments.wait || arguments.has_locations();
+    if is_table && (!waits || output::is_verbose()) {
+        output::say(&[Line::plain(format!("copyrule.fluvial.io/{name} {outcome}"))])?;
     }
-    if !arguments.wait && !arguments.has_locations() {
+    if !waits {
         plan.iter().flat_map(problems).for_each(|line| eprintln!("warning: {line}"));
         return if is_table { Ok(()) } else { output::value(&stored, arguments.output) };
     }
@@ -185,10 +189,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         never = Box::pin(show_progress(client, &rule)) => match never {},
     };
     if is_table {
+        output::say(&summary::lines(client, &met).await)?;
         if arguments.has_locations() && outcome != "created" {
             eprintln!("note: files that were copied earlier have not been read again; `fluvial verify` checks them");
         }
-        output::print(&summary(client, &met).await)
+        Ok(())
     } else {
         output::value(&met.to_value()?, arguments.output)
     }
@@ -318,7 +323,7 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
             _ => {}
         }
     }
-    let mut reason = WaitReason::new();
+    let mut reason = WaitReason::patient();
     let judge = |rule: Option<CopyRule>| {
         let rule = rule.with_context(|| format!("rule \"{name}\" was deleted meanwhile"))?;
         let Some(ready) = readiness(&rule) else { return Ok(None) };
@@ -368,56 +373,6 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
     Ok(rule)
 }
 
-/// The closing line for a rule that is met: how many copies it keeps and, for a single dataset, where.
-async fn summary(client: &Client, rule: &CopyRule) -> String {
-    let (datasets, copies) =
-        (rule.status.as_ref().map_or(0, |it| it.protected), output::count(rule.spec.copies.into(), "copy", "copies"));
-    if datasets == 1
-        && let Some(name) = rule.spec.datasets.names.first()
-        && let Ok(Some(Dataset { status: Some(status), .. })) =
-            objects::get(client, &rule.metadata.namespace, name).await
-        && let Some(state) = status.protection.iter().flat_map(|it| &it.rules).find(|it| it.rule == rule.metadata.name)
-    {
-        let left_out = status
-            .report
-            .as_ref()
-            .filter(|report| report.left_out > 0)
-            .map(|report| format!("; {}; see `fluvial dataset report {name}`", output::plain(&report.line())));
-        // A Storage may hold other copies of the dataset beside the rule's.
-        let is_at_path = |home: &&Home| {
-            let path = rule.spec.storages.paths.get(&home.storage).map_or("", |path| path.trim_matches('/'));
-            path.is_empty() || home.uri.ends_with(&format!("/{path}"))
-        };
-        let homes = status.homes.iter().filter(|home| state.storages.contains(&home.storage));
-        let differences: String = homes.filter(is_at_path).filter_map(reservation).collect();
-        return format!(
-            "{name}: {copies} of version {}, in {}{differences}{}",
-            status.version,
-            output::plain(&state.storages.join(", ")),
-            left_out.unwrap_or_default()
-        );
-    }
-    format!("{}: {copies} each", output::count(datasets, "dataset", "datasets"))
-}
-
-/// A clause on how a copy differs from its source, if it does.
-fn reservation(home: &Home) -> Option<String> {
-    let account = home.account.as_ref().filter(|account| !account.counts.is_equal())?;
-    // A rule makes no pass while its copy has the version, so the account may be old.
-    let matched = format!("at {:.0}, the copy {} matched its source", account.time, home.uri);
-    let verdict = account.counts.qualify(&matched);
-    Some(format!("; {} (see the table copy_entries)", output::plain(&verdict)))
-}
-
-fn keep_text(seconds: u32) -> String {
-    const DAY_SECONDS: u32 = 24 * 3600;
-    if seconds.is_multiple_of(DAY_SECONDS) {
-        output::count((seconds / DAY_SECONDS).into(), "day", "days")
-    } else {
-        format!("{:#}", jiff::SignedDuration::from_secs(seconds.into()))
-    }
-}
-
 fn show_plan(plan: &RulePlan) -> Result<()> {
     let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
     let rows =
@@ -451,7 +406,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
         0 => "no restore points are kept".to_owned(),
         seconds => format!(
             "restore points are kept for {}, at the cost of the files that change; there are {points} now",
-            keep_text(seconds)
+            summary::keep_text(seconds)
         ),
     });
     let shown = if plan.items.len() as u64 == plan.datasets {

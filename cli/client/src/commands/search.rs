@@ -153,7 +153,7 @@ fn print_table(rows: &[Value], columns: &[&str], right_aligned: &[usize]) -> Res
     };
     let headings: Vec<String> = columns.iter().map(|column| column.to_uppercase()).collect();
     let rows = rows.iter().map(|row| columns.iter().map(|column| cell(row, column)).collect()).collect();
-    output::print(&output::full_table(&headings, rows, right_aligned))
+    output::print(&output::table(&headings, rows, right_aligned))
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {

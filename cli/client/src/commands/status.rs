@@ -1,21 +1,22 @@
-//! `fluvial status`: the fleet on one screen.
+//! `fluvial status`: the data and the fleet on one screen.
 //!
 //! Almost everything comes from SQL, so the output is bounded for any number of datasets and shows only what the user may list.
+
+mod overview;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::health::Room;
 use fluvial_kinds::catalog::attention;
-use fluvial_kinds::display::age;
 use fluvial_kinds::kinds::BackupRepository;
 use fluvial_kinds::meta::ConditionStatus;
-use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use serde_json::{Value, json};
 
+use self::overview::Section;
 use super::risks::{self, LastSuccess, MAX_ROWS};
 use crate::args::duration;
 use crate::client::{self, Failure};
@@ -26,6 +27,16 @@ use crate::{objects, output};
 const CONSISTENCY: &str = "linearizable";
 /// How long another hub may take to answer.
 const HUB_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The copies that were synced last. The inner query limits the rows for which sources and accounts are looked up.
+const COPIES: &str = "select c.namespace, c.dataset, \
+    (select min(s.uri) from sources s where s.namespace = c.namespace and s.dataset = c.dataset) as source, \
+    c.uri, c.state, c.current, c.verified_at, \
+    (select min(a.is_equal) from copy_accounts a where a.namespace = c.namespace and a.dataset = c.dataset \
+      and a.uri = c.uri) as is_equal \
+    from (select namespace, dataset, uri, state, current, verified_at from copies where kind in ('home', 'mirror') \
+      order by state = 'Ready', current, verified_at desc limit 11) c \
+    order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri";
 
 /// The key in the JSON output, the title, and the query of each section.
 const SECTIONS: [(&str, &str, &str); 9] = [
@@ -111,30 +122,46 @@ pub struct Arguments {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let outcome = Box::pin(show(kubeconfig, arguments)).await;
-    if outcome.as_ref().is_err_and(|error| error.downcast_ref::<Failure>().is_some_and(Failure::is_transient)) {
-        eprintln!("note: {}", super::hubs::LOST_MAJORITY);
+    let mut sections = Vec::new();
+    let successes = match Box::pin(gather(kubeconfig, &arguments, &mut sections)).await {
+        Err(error) if error.downcast_ref::<Failure>().is_some_and(Failure::is_transient) => {
+            // Without a quorum, only the hubs can be shown.
+            if arguments.output == output::Form::Table {
+                output::print(&sections.first().map(overview::table).unwrap_or_default())?;
+            }
+            bail!("{error:#}; {}", super::hubs::LOST_MAJORITY);
+        }
+        successes => successes?,
+    };
+    if arguments.output == output::Form::Table {
+        return output::print(&overview::text(&sections, &successes));
     }
-    outcome
+    let rows = |section: Section| (section.key.to_owned(), section.rows.into_iter().take(MAX_ROWS).collect());
+    let mut report = Value::Object(sections.into_iter().map(rows).collect());
+    report["last"] = Value::Object(successes.iter().map(|last| (last.key.to_owned(), json!(last.time))).collect());
+    output::value(&report, arguments.output)
 }
 
-async fn show(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+/// Adds each section when it is ready, beginning with the hubs.
+async fn gather(
+    kubeconfig: Option<PathBuf>,
+    arguments: &Arguments,
+    sections: &mut Vec<Section>,
+) -> Result<Vec<LastSuccess>> {
     if arguments.wait {
         wait_for_hubs(&kubeconfig, arguments.hubs.unwrap_or(0), arguments.timeout).await?;
     }
     let client = client::connect(kubeconfig.clone()).await?;
     let list = hub_list(&client).await?;
     let hubs = hubs(&list, &kubeconfig).await;
-    // Print each section when it is ready: without a quorum, only the hubs can be shown.
-    let mut report = json!({});
-    let mut add = |key: &str, title: &str, rows: Vec<Value>| {
-        let text = if arguments.output == output::Form::Table { section(title, &rows) } else { String::new() };
-        report[key] = rows.into_iter().take(MAX_ROWS).collect();
-        output::print(&text)
-    };
     let sees_hubs = !hubs.is_empty();
-    add("hubs", "Hubs", hubs)?;
-    add("disks", "Hubs that are low on space", low_disks(&list))?;
+    let mut add =
+        |key, title, rows, advice: &str| sections.push(Section { key, title, rows, advice: advice.to_owned() });
+    add("hubs", "Hubs", hubs, "");
+    add("disks", "Hubs that are low on space", low_disks(&list), "");
+    let copies = risks::if_known(&client, COPIES, CONSISTENCY).await?.unwrap_or_default();
+    let others = if copies.len() > MAX_ROWS { "To list all: fluvial query 'select * from copies'" } else { "" };
+    add("copies", "Copies", copies, others);
     for (key, title, sql) in SECTIONS {
         let newer = match with_newer_columns(key, sql) {
             Some(sql) => risks::if_known(&client, &sql, CONSISTENCY).await?,
@@ -151,31 +178,25 @@ async fn show(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
                 row["reason"] = json!(problem);
             }
         }
-        add(key, title, rows)?;
+        let advice = if key == "failed" {
+            "`fluvial op describe NAME` has the details, and `op delete` dismisses one."
+        } else {
+            ""
+        };
+        add(key, title, rows, advice);
     }
-    add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?)?;
-    add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?)?;
+    add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?, "");
+    add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?, "");
     for risk in risks::lists() {
         let rows = risks::if_known(&client, &risk.sql, CONSISTENCY).await?.unwrap_or_default();
-        let has_more = rows.len() > MAX_ROWS;
-        add(risk.key, risk.title, rows)?;
-        if has_more && arguments.output == output::Form::Table {
-            output::print(&format!("To list all: fluvial query \"{}\"\n\n", risk.sql))?;
-        }
+        let all = if rows.len() > MAX_ROWS {
+            format!("\nTo list all: fluvial query \"{}\"", risk.sql)
+        } else {
+            String::new()
+        };
+        add(risk.key, risk.title, rows, &format!("What to do: {}.{all}", risk.advice));
     }
-    let successes = risks::last_successes(&client, sees_hubs, CONSISTENCY).await?;
-    report["last"] = Value::Object(successes.iter().map(|last| (last.key.to_owned(), json!(last.time))).collect());
-    if arguments.output != output::Form::Table {
-        return output::value(&report, arguments.output);
-    }
-    let idle = [
-        ("datasets", "No dataset is ready."),
-        ("running", "No operation is running."),
-        ("failed", "No operation has failed."),
-    ];
-    let idle: Vec<&str> = idle.iter().filter(|(key, _)| report[key][0].is_null()).map(|(_, text)| *text).collect();
-    output::print(&successes.iter().map(last_success).collect::<Vec<_>>().join(" "))?;
-    output::print(&idle.join(" "))
+    risks::last_successes(&client, sees_hubs, CONSISTENCY).await
 }
 
 /// A better query for a section, which uses columns that older hubs lack; `None` if the section has only one query.
@@ -185,11 +206,6 @@ fn with_newer_columns(key: &str, sql: &str) -> Option<String> {
         "failed" => Some(sql.replace("where phase = 'Failed'", &format!("o where {}", attention::UNRESOLVED_FAILURE))),
         _ => None,
     }
-}
-
-fn last_success(LastSuccess { what, time, .. }: &LastSuccess) -> String {
-    let when = time.map_or_else(|| "none".to_owned(), |time| format!("{} ago", age(time, Timestamp::now().max(time))));
-    format!("Last {what}: {when}.")
 }
 
 /// What the hubs report about themselves. Null for a user who may not list them.
@@ -260,20 +276,4 @@ async fn broken_repositories(client: &Client) -> Result<Vec<Value>> {
             .then(|| json!({ "name": repository.metadata.name, "reason": ready.message }))
     };
     Ok(repositories.into_iter().filter_map(problem).collect())
-}
-
-/// Formats a section as a table with a title; empty if there are no rows. A column's suffix `_bytes`, `_seconds` or
-/// `_percent` chooses its format.
-fn section(title: &str, rows: &[Value]) -> String {
-    let Some(first) = rows.first().and_then(Value::as_object) else { return String::new() };
-    let cell = |column: &str, value: &Value| match column.split_once('_') {
-        Some((_, "bytes")) => output::bytes(value.as_u64().unwrap_or(0)),
-        Some((_, "seconds")) => format!("{:#}", SignedDuration::from_secs(value.as_i64().unwrap_or(0))),
-        Some((_, "percent")) => value.as_f64().map_or_else(|| "-".to_owned(), |share| format!("{}%", share.floor())),
-        _ => output::cell(value),
-    };
-    let headings: Vec<String> = first.keys().map(|key| key.split('_').next().unwrap_or(key).to_uppercase()).collect();
-    let cells = rows.iter().take(MAX_ROWS).map(|row| first.keys().map(|key| cell(key, &row[key])).collect());
-    let more = if rows.len() > MAX_ROWS { format!(" (the first {MAX_ROWS})") } else { String::new() };
-    format!("{title}{more}:\n{}\n", output::table(&headings, cells.collect(), &[]))
 }

@@ -47,7 +47,7 @@ fn table<R: Resource>(found: &Value, row: fn(&R) -> Row) -> Result<Value> {
         let ((mut cells, reason), meta) = (row(&object), object.meta());
         let age = meta.creation_timestamp.map(|created| age(created, Timestamp::now().max(created)));
         cells.insert(0, ("Name", Style::Text, json!(meta.name)));
-        cells.extend([("Age", Style::Text, json!(age)), ("Reason", Style::Text, json!(reason))]);
+        cells.extend([("Age", Style::Wide, json!(age)), ("Reason", Style::Text, json!(reason))]);
         if columns.is_empty() {
             columns.extend(cells.iter().map(|(name, style, _)| definition(name, *style)));
         }
@@ -93,7 +93,7 @@ fn dataset(dataset: &Dataset) -> Row {
         ("Copies", Style::Count, json!(format!("{copies}{wanted}"))),
         ("State", Style::Text, json!(state)),
         ("Cached", Style::Wide, json!(status.cache_states.get("cachedPercentage"))),
-        ("Source", Style::Wide, json!(sources.join(","))),
+        ("Source", Style::Text, json!(sources.join(","))),
         ("Root", Style::Wide, json!(status.root)),
     ];
     let unready = match state {

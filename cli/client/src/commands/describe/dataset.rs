@@ -1,0 +1,88 @@
+//! The summary of a dataset: where it comes from, whether its copies are current, what is wrong, and how to read it.
+
+use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
+use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home};
+use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
+use fluvial_kinds::uri::redacted;
+
+use crate::commands::copy_state::{in_words, when};
+use crate::commands::outcome;
+use crate::output::{self, Line, Tone};
+
+/// `flag` is what a command needs to find the dataset's namespace.
+pub(super) fn summary(dataset: &Dataset, flag: &str) -> Vec<Line> {
+    let unknown = DatasetStatus::default();
+    let status = dataset.status.as_ref().unwrap_or(&unknown);
+    let name = format!("{}{flag}", dataset.metadata.name);
+    let mut lines = vec![Line::fact("Dataset", &dataset.metadata.name)];
+    lines.extend(dataset.metadata.annotations.get(DESCRIPTION).map(|text| Line::fact("About", text)));
+    for source in dataset.sources() {
+        let patterns = [("only", &source.include), ("without", &source.exclude)];
+        let patterns = patterns.iter().filter(|(_, all)| !all.is_empty());
+        let patterns: String = patterns.map(|(which, all)| format!(", {which} {}", all.join(" "))).collect();
+        lines.push(Line::fact("Source", &(redacted(&source.mount_point) + &patterns)));
+    }
+    lines.push(Line::fact("Contents", &contents(status)));
+    if let Some(report) = &status.report {
+        let (causes, is_whole) = outcome::causes(&[report], usize::MAX);
+        lines.extend(causes);
+        lines.extend(
+            (!is_whole).then(|| Line::new(Tone::Faint, format!("  To list them: fluvial dataset report {name}"))),
+        );
+    }
+    lines.extend(status.homes.iter().map(|home| copy(dataset, status, home)));
+    if status.homes.is_empty() {
+        lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
+    }
+    for rule in status.protection.iter().flat_map(|it| &it.rules).filter(|state| !state.rule.is_empty()) {
+        let copies = output::count(rule.wanted.into(), "copy", "copies");
+        let points = output::count(status.restore_points().count() as u64, "restore point", "restore points");
+        lines.push(Line::fact("Protected", &format!("the rule {} keeps {copies}, with {points}", rule.rule)));
+    }
+    lines.extend(problems(dataset, status).iter().map(|it| Line { tone: Tone::Bad, ..Line::fact("Problem", it) }));
+    if status.root.is_some() {
+        lines.push(Line::fact("To read it", &format!("`fluvial ls {name}`, or `fluvial mount {name} DIRECTORY`")));
+    }
+    lines
+}
+
+fn contents(status: &DatasetStatus) -> String {
+    if status.root.is_none() {
+        return "not listed yet".to_owned();
+    }
+    let files = output::count(status.files, "file", "files");
+    let held = if status.rollback.is_some() { " (rolled back)" } else { "" };
+    let listed = status.scanned_time.map(|time| format!(", listed {}", when(time))).unwrap_or_default();
+    format!("{files}, {}, version {}{held}{listed}", output::bytes(status.total_bytes), status.version)
+}
+
+fn copy(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> Line {
+    if dataset.has_source_in(home) {
+        return Line::fact("Copy", &format!("{} has become the source", home.uri));
+    }
+    let is_exact = home.account.as_ref().is_none_or(|account| account.counts.is_equal());
+    let is_current = status.has_current(home) && home.account.as_ref().is_none_or(|account| !account.is_outdated);
+    let state = in_words(home.state_name(), is_current, is_exact);
+    let why = home.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
+    let line = Line::fact("Copy", &format!("{} is {state} (synced {}){why}", home.uri, when(home.verified_time)));
+    Line { tone: if is_current { Tone::Good } else { Tone::Warning }, ..line }
+}
+
+/// What needs attention, each thing once.
+fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
+    let is_problem = |condition: &&Condition| match condition.kind.as_str() {
+        SOURCE_IS_MIRROR | "Stalled" | "AwaitingFiles" => condition.status == ConditionStatus::True,
+        "Reconciling" => false,
+        _ => condition.status == ConditionStatus::False,
+    };
+    let conditions = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());
+    let rules = status.protection.iter().flat_map(|it| &it.rules).filter_map(|rule| rule.problem.clone());
+    let outside = status.outside.iter().map(|place| place.reason.clone());
+    let mut all: Vec<String> = Vec::new();
+    for problem in dataset.redundancy().risk.into_iter().chain(rules).chain(outside).chain(conditions) {
+        if !problem.is_empty() && !all.iter().any(|known| known.contains(&problem)) {
+            all.push(problem);
+        }
+    }
+    all
+}
