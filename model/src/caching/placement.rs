@@ -102,7 +102,7 @@ pub fn place<'a>(
     for (place, (cluster, domain)) in ranked(fitting, spread_label, &previous).into_iter().enumerate() {
         let holds = previous.contains(cluster.metadata.name.as_str());
         if place < desired {
-            let reason = chosen_reason(cluster, spread_label, domain, holds);
+            let reason = chosen_reason(cluster, spread_label, domain);
             decision.keep(cluster, reason);
             continue;
         }
@@ -175,13 +175,10 @@ impl Decision {
     }
 }
 
-fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str, holds: bool) -> String {
+fn chosen_reason(cluster: &Cluster, label: Option<&str>, domain: &str) -> String {
     let mut reason = "chosen".to_owned();
     if let Some(label) = label {
         reason.push_str(&format!(": {label}={domain}"));
-    }
-    if holds {
-        reason.push_str(", holds it already");
     }
     if cluster.state() != ClusterState::Ready {
         reason.push_str(&format!(", although it is {}: a suspected failure removes nothing", cluster.state().as_str()));

@@ -145,9 +145,16 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let advice = format!(
         "see its caches with `fluvial describe placement {named}`, or change it with `fluvial placement edit {named}`"
     );
-    let made = create(&client, &namespace, &arguments.name, spec).await;
-    let made = made.map_err(|error| client::advise_if_exists(error, &advice))?;
-    let created = format!("placement.fluvial.io/{} created", made.metadata.name);
+    let (made, what) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
+        Ok(made) => (made, "created"),
+        Err(error) => {
+            let existing = objects::get::<Placement>(&client, &namespace, &arguments.name).await.ok().flatten();
+            let same = existing.filter(|it| it.spec == spec && it.metadata.deletion_timestamp.is_none());
+            let is_repeat = error.downcast_ref().is_some_and(client::Failure::is_already_exists);
+            (same.filter(|_| is_repeat).ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
+        }
+    };
+    let created = format!("placement.fluvial.io/{} {what}", made.metadata.name);
     if !arguments.wait {
         return arguments.print.print(&created, &made);
     }
@@ -159,7 +166,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..made });
     }
-    for (cluster, reason) in &status.reasons {
+    // The reasons are news only if the hub had a choice.
+    let is_choice = spec.clusters.names.is_empty() || spec.clusters.count.is_some() || output::is_verbose();
+    let is_news =
+        |cluster: &String| is_choice || (spec.clusters.names.contains(cluster) && !status.clusters.contains(cluster));
+    for (cluster, reason) in status.reasons.iter().filter(|(cluster, _)| is_news(cluster)) {
         output::print(&format!("  {cluster}: {reason}"))?;
     }
     for location in locations {
