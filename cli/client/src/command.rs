@@ -15,7 +15,7 @@ use crate::nouns;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show the fleet, what is running, and what failed and why.
+    /// Show what is current, what is running, and what needs attention.
     Status(status::Arguments),
     /// Check the fleet, and say what to do about each problem.
     Doctor(doctor::Arguments),
@@ -67,7 +67,7 @@ pub enum Command {
     Load(load::Arguments),
     /// Back up a dataset into a repository.
     Backup(backup::Backup),
-    /// Restore a backup into a Storage or a directory.
+    /// Get an earlier version of a file back, or restore a backup.
     Restore(backup::Restore),
     /// Manage backup repositories.
     #[command(subcommand)]
@@ -95,7 +95,7 @@ pub enum Command {
     Audit(audit::Arguments),
     /// List objects, or show one.
     Get(get::Arguments),
-    /// Show an object in detail, with its events.
+    /// Sum up an object, with its problems and events.
     Describe(describe::Arguments),
     /// Create or update objects from manifests.
     Apply(apply::Arguments),
@@ -140,6 +140,7 @@ impl Command {
             Self::Sync(arguments) => arguments.has_locations(),
             Self::Protect(arguments) => arguments.has_locations(),
             Self::Verify(arguments) => arguments.has_locations(),
+            Self::Restore(arguments) => arguments.has_location(),
             Self::Ls(arguments) | Self::Dataset(dataset::Command::Ls(arguments)) => arguments.has_location(),
             _ => false,
         }
@@ -153,6 +154,16 @@ impl Command {
             Self::Protect(arguments) => arguments.is_dry_run(),
             Self::Verify(arguments) => arguments.is_comparison(),
             Self::Ls(_) | Self::Dataset(dataset::Command::Ls(_)) => true,
+            _ => false,
+        }
+    }
+
+    /// Whether the command leaves work behind that goes on for as long as its fleet runs.
+    #[must_use]
+    pub const fn leaves_work(&self) -> bool {
+        match self {
+            Self::Sync(arguments) => arguments.goes_on() && !arguments.is_dry_run(),
+            Self::Protect(arguments) => !arguments.is_dry_run(),
             _ => false,
         }
     }

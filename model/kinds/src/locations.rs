@@ -10,9 +10,10 @@ use fluvial_base::file_report::Summary;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::kinds::StorageRef;
 use crate::kinds::copyrule::RulePlan;
+use crate::kinds::{Dataset, StorageRef};
 use crate::meta::ObjectMeta;
+use crate::uri::Uri;
 
 /// The label of the datasets, Storages and syncs that the hub has created for locations.
 pub const REGISTERED: &str = "fluvial.io/registered";
@@ -32,6 +33,45 @@ pub const OPTIONS_OF: &str = "fluvial.io/options-of";
 #[must_use]
 pub fn is_registered(meta: &ObjectMeta) -> bool {
     meta.labels.contains_key(REGISTERED)
+}
+
+/// A dataset that has some place in one of its sources or copies.
+#[derive(Debug)]
+pub struct Holder<'a> {
+    pub dataset: &'a str,
+    /// The place's path in the dataset.
+    pub path: String,
+    pub is_copy: bool,
+}
+
+/// The datasets that have a place in a source or in a copy. The innermost come first.
+/// A folder does not count if its cluster is one of those `elsewhere`, on other machines than the caller's.
+#[must_use]
+pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> Vec<Holder<'a>> {
+    let mut found = Vec::new();
+    for (dataset, status) in datasets.iter().filter_map(|dataset| Some((dataset, dataset.status.as_ref()?))) {
+        let sources = dataset.readable_sources().into_iter();
+        let sources = sources.map(|(mount, uri)| (uri, status.source_cluster.as_deref(), mount.path, false));
+        let copies = status
+            .homes
+            .iter()
+            .filter_map(|it| Some((Uri::parse(&it.uri).ok()?, Some(&*it.cluster), String::new(), true)));
+        for (top, cluster, directory, is_copy) in sources.chain(copies).filter(|(top, ..)| top.contains(place)) {
+            if top.is_folder() && cluster.is_some_and(|cluster| elsewhere.contains(&cluster)) {
+                continue;
+            }
+            let below = &place.path()[top.path().len()..];
+            let holder = |path: &str| Holder { dataset: &dataset.metadata.name, path: path.to_owned(), is_copy };
+            if below.is_empty() && status.files == 1 {
+                // The source may be this one file.
+                found.push(holder(place.path().rsplit('/').next().unwrap_or_default()));
+            }
+            let path = format!("{}/{}", directory.trim_matches('/'), below.trim_matches('/'));
+            found.push(holder(path.trim_matches('/')));
+        }
+    }
+    found.sort_by_key(|holder| holder.path.matches('/').count());
+    found
 }
 
 /// Values that must not be printed.

@@ -1,17 +1,20 @@
 //! `fluvial backup`, `fluvial restore`: create and restore dataset snapshots.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use clap::error::ErrorKind;
 use fluvial_kinds::kinds::dataset::reference::split_reference;
 use fluvial_kinds::kinds::{CommonSpec, DataBackup, DataBackupSpec, DataRestore, DataRestoreSpec, MemberDirectory};
 use fluvial_kinds::resource::Resource;
 use kube::Client;
 
+use super::dataset::recover;
 use super::{migrate, operation};
-use crate::client;
 use crate::kinds::in_path;
+use crate::location::is_location;
+use crate::{client, output};
 
 #[derive(Debug, Args)]
 pub struct Backup {
@@ -33,21 +36,33 @@ pub struct Backup {
     start: operation::StartArgs,
 }
 
+/// The options of `restore` that are only for backups.
+const BACKUP_OPTIONS: [&str; 9] =
+    ["repository", "snapshot", "from", "directory", "paths", "parallelism", "dry_run", "schedule", "name"];
+
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// The dataset to restore into; it is created if it does not exist.
+    /// A file or directory such as ./photos/cat.jpg, which lies in a source or a copy. Or the dataset to restore a backup
+    /// into, which is created if it does not exist.
+    #[arg(value_name = "PATH|DATASET")]
     dataset: String,
-    /// The BackupRepository.
+    /// The version of a PATH: a time such as yesterday, a number or a tag. Default for a deleted file: its last version.
+    #[arg(long, value_name = "WHEN", conflicts_with_all = BACKUP_OPTIONS)]
+    at: Option<String>,
+    /// Replace a PATH that exists. By default, the earlier version is put beside it.
+    #[arg(long, conflicts_with_all = BACKUP_OPTIONS)]
+    force: bool,
+    /// The BackupRepository that has the dataset's backup.
     #[arg(long)]
-    repository: String,
+    repository: Option<String>,
     /// A snapshot ID or a prefix of one. Default: the dataset's newest snapshot.
     #[arg(long)]
     snapshot: Option<String>,
     /// Restore the newest snapshot of this other dataset.
     #[arg(long, value_name = "NAMESPACE/NAME")]
     from: Option<String>,
-    /// The Storage that receives the restored copy.
-    #[arg(long, value_name = "STORAGE", required_unless_present = "directory", conflicts_with = "directory")]
+    /// The Storage that receives the restored backup, or another place for a PATH.
+    #[arg(long, value_name = "TARGET", conflicts_with = "directory")]
     to: Option<String>,
     /// Restore into this empty or new directory on a member instead; Fluvial does not track it.
     #[arg(long, requires = "cluster")]
@@ -89,7 +104,43 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Backup) -> Resul
     create(&client, operation, dataset, &start).await
 }
 
+impl Restore {
+    /// Whether the command is about a path, and not about a backup.
+    pub(crate) fn has_location(&self) -> bool {
+        is_location(&self.dataset)
+    }
+}
+
+fn usage_error(message: &str) -> anyhow::Error {
+    clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{message}\n")).into()
+}
+
+async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Result<()> {
+    let Restore { repository, snapshot, from, directory, paths, parallelism, dry_run, schedule, start, .. } = arguments;
+    let names_backup = [repository, snapshot, from, &start.name].iter().any(|option| option.is_some());
+    let shapes_restore =
+        directory.is_some() || !paths.is_empty() || parallelism.is_some() || *dry_run || schedule.is_set();
+    if names_backup || shapes_restore || start.output != output::Form::Table {
+        return Err(usage_error("a path takes only --at, --to and --force; to restore a backup, name its dataset"));
+    }
+    let client = client::connect(kubeconfig).await?;
+    let to = arguments.to.as_deref().map(Path::new);
+    let request =
+        recover::Request { place: &arguments.dataset, at: arguments.at.as_deref(), to, force: arguments.force };
+    Box::pin(recover::run(&client, in_path("namespace", start.namespace.of(&client))?, request)).await
+}
+
 pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> Result<()> {
+    if arguments.has_location() {
+        return restore_path(kubeconfig, &arguments).await;
+    }
+    let Some(repository) = arguments.repository else {
+        let name = &arguments.dataset;
+        return Err(usage_error(&format!("for a file, write ./{name}; the backup of a dataset needs --repository")));
+    };
+    if arguments.to.is_none() && arguments.directory.is_none() {
+        return Err(usage_error("a backup needs --to STORAGE, or --directory with --cluster"));
+    }
     let client = client::connect(kubeconfig).await?;
     let directory = match (arguments.directory, arguments.cluster) {
         (Some(directory), Some(cluster)) => {
@@ -102,7 +153,7 @@ pub(crate) async fn restore(kubeconfig: Option<PathBuf>, arguments: Restore) -> 
     let operation::ScheduleFields { policy, schedule, trigger } = arguments.schedule.fields();
     let spec = DataRestoreSpec {
         dataset: arguments.dataset.clone(),
-        repository: arguments.repository,
+        repository,
         snapshot: arguments.snapshot.unwrap_or_default(),
         from_dataset: arguments.from.unwrap_or_default(),
         paths: arguments.paths,

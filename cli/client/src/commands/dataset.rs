@@ -6,6 +6,7 @@ mod consequences;
 mod copy;
 mod file_history;
 mod mounts;
+pub(crate) mod recover;
 mod s3;
 mod share;
 pub(crate) mod tree;
@@ -302,6 +303,6 @@ mod tests {
             source_cluster: Some("a".to_owned()),
             ..DatasetStatus::default()
         };
-        assert_eq!(totals("d", &status), "d: 2 files, 1 directory, 3.0 MiB (3145728 bytes), listed by a");
+        assert_eq!(totals("d", &status), "d: 2 files, 1 directory, 3.0 MiB (3,145,728 bytes), listed by a");
     }
 }

@@ -22,8 +22,8 @@ use crate::location::is_location;
 
 /// The headings of `sync --help`, with their options. The first has those of everyday use.
 const HEADINGS: [(&str, &str); 6] = [
-    ("Options", "to dry_run no_delete follow wait path cluster keep_owners namespace"),
-    ("Which files of a folder or URI", "exclude include exclude_from include_from follow_links"),
+    ("Options", "to dry_run no_delete follow exclude include wait path cluster keep_owners namespace"),
+    ("Which files of a folder or URI", "exclude_from include_from follow_links"),
     ("Keys and servers of a URI", "profile endpoint_url no_sign_request options secret_options"),
     ("Removing and replacing files", "max_delete allow_empty keep_foreign delete_foreign delete_before take_over"),
     (
@@ -69,7 +69,7 @@ fn rate(text: &str) -> Result<u64, String> {
 #[derive(Debug, Args)]
 #[command(mut_args(arrange))]
 pub struct Sync {
-    /// A folder such as ./photos, a URI such as `s3://raw/photos`, a dataset, or NAME@REF for one of its versions.
+    /// A folder such as ./photos, a URI such as `s3://raw/photos`, or a dataset. NAME@REF is one of its versions.
     #[arg(value_name = "SOURCE", value_parser = source)]
     dataset: String,
     /// A folder, a URI or a Storage. With a folder or a URI at either end, the command waits, and starts a local fleet if none
@@ -95,7 +95,7 @@ pub struct Sync {
     /// Keep numeric owners, and the times of directories and links. In a folder or a claim, an administrator must allow it.
     #[arg(long)]
     keep_owners: bool,
-    /// Keep going until cancelled: after each notification or change in a folder, and at an interval. --wait waits for the first pass.
+    /// Keep copying changes until cancelled. It does so after each notification or change in a folder, and at an interval. --wait waits for the first pass.
     #[arg(long, conflicts_with = "schedule")]
     follow: bool,
     /// The pause between the full listings of --follow. Default: from 10s, doubling up to 10m while nothing changes.
@@ -172,6 +172,10 @@ impl Sync {
 
     pub(crate) const fn is_dry_run(&self) -> bool {
         self.copy.is_dry_run()
+    }
+
+    pub(crate) const fn goes_on(&self) -> bool {
+        self.follow || self.schedule.is_set()
     }
 
     /// Adds the options to a spec that has the dataset and the targets.

@@ -1,4 +1,4 @@
-//! `fluvial dataset cp`: copies a file or a directory out of a dataset ([`download`]) or into one ([`upload`]), through the
+//! `fluvial dataset cp`: copies a file or a directory out of a dataset ([`mod@download`]) or into one ([`upload`]), through the
 //! hub.
 //!
 //! Invariants: a file appears only when it is complete; nothing is overwritten without `--force`.
@@ -55,6 +55,23 @@ pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
         _ = tokio::signal::ctrl_c() => bail!("interrupted: {} is incomplete", destination.display()),
     };
     output::print(&format!("copied {}, {} to {target}", output::count(files, "file", "files"), output::bytes(bytes)))
+}
+
+/// A file or directory in one version of a dataset.
+pub(super) struct Version<'a> {
+    /// The dataset's API path.
+    pub dataset: String,
+    pub number: u64,
+    pub file: &'a str,
+    /// The name that the whole dataset gets inside a directory.
+    pub name: &'a str,
+}
+
+/// Downloads to `target`, or into it if it is a directory. Every link stays a link.
+pub(super) async fn download(client: &Client, version: Version<'_>, target: PathBuf, force: bool) -> Result<Copied> {
+    let existing = if force { Existing::Overwrite } else { Existing::Refuse };
+    let download = Download::open(client, version.dataset, &version.number.to_string(), existing).await?;
+    download.keeping_links().copy(version.name, version.file, target).await
 }
 
 /// Uploads or downloads, depending on which argument names a dataset.

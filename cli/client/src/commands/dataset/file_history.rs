@@ -101,6 +101,20 @@ impl FileHistory<'_> {
         ))
     }
 
+    /// The latest of these versions that has the path.
+    pub(super) async fn newest(&self, versions: &[VersionInfo]) -> Result<Option<VersionInfo>> {
+        for info in versions.iter().rev().filter(|info| !info.version.lacks_manifest) {
+            if self.has(info.version.number).await? {
+                return Ok(Some(info.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn has(&self, version: u64) -> Result<bool> {
+        Ok(self.entry(version).await?.is_object())
+    }
+
     /// The entry at the path in a version, or null.
     async fn entry(&self, number: u64) -> Result<Value> {
         let (url, number) = (format!("{}/tree", path(self.namespace, self.name)?), number.to_string());

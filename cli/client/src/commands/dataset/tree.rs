@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::common::{name_and_version, path, root, scan_now};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
+use crate::commands::outcome;
 use crate::commands::places::{self, AccessArgs};
 use crate::commands::times::explain_time;
 use crate::kinds::in_path;
@@ -34,6 +35,9 @@ pub struct Ls {
     /// Include subdirectories.
     #[arg(short = 'R', short_alias = 'r', long)]
     recursive: bool,
+    /// Only count the files, with those in subdirectories, and add up their sizes.
+    #[arg(long, conflicts_with = "long")]
+    total: bool,
     /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
@@ -89,6 +93,31 @@ impl Ls {
     }
 }
 
+/// The files and links below a directory.
+#[derive(Default)]
+struct Total {
+    files: u64,
+    bytes: u64,
+}
+
+impl Total {
+    /// Adds an entry of a listing. In a dataset, a directory has the totals of everything below it.
+    fn add(&mut self, entry: &Value) {
+        self.files += if entry["type"] == "directory" { entry["files"].as_u64().unwrap_or(0) } else { 1 };
+        self.bytes += entry["size"].as_u64().or(entry["bytes"].as_u64()).unwrap_or(0);
+    }
+
+    fn print(&self, arguments: &Ls) -> Result<()> {
+        let (files, size) = (output::count(self.files, "file", "files"), output::bytes(self.bytes));
+        match arguments.output {
+            Listing::Table => {
+                output::print(&format!("{}: {files}, {size}", fluvial_kinds::uri::redacted(&arguments.place)))
+            }
+            Listing::Json => output::value(&json!({ "files": self.files, "bytes": self.bytes }), output::Form::Json),
+        }
+    }
+}
+
 async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     ensure!(arguments.root.is_none(), "--root is for a dataset: a folder or URI is listed as it is now");
     let namespace = in_path("namespace", arguments.namespace.of(client))?;
@@ -96,10 +125,14 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     request.dry_run = true;
     let mut after = None;
     let mut all = Vec::new();
+    let mut total = Total::default();
     let skipped = loop {
-        request.list = Some(ListRequest { recursive: arguments.recursive, after });
+        request.list = Some(ListRequest { recursive: arguments.recursive || arguments.total, after });
         let page = places::send(client, namespace, &request).await?.list.context("the hub's response has no items")?;
         match arguments.output {
+            _ if arguments.total => {
+                page.items.iter().filter(|it| it["type"] != "directory").for_each(|it| total.add(it))
+            }
             Listing::Table => output::print(&page.items.iter().map(|it| line(it, arguments.long)).collect::<String>())?,
             Listing::Json => all.extend(page.items),
         }
@@ -108,11 +141,16 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
             break page.skipped;
         }
     };
-    if arguments.output == Listing::Json {
+    if arguments.total {
+        total.print(arguments)?;
+    } else if arguments.output == Listing::Json {
         output::value(&json!(all), output::Form::Json)?;
     }
     if skipped.failed + skipped.left_out > 0 {
-        eprintln!("warning: not everything here can be copied: {}", output::plain(&skipped.line()));
+        eprintln!("warning: not everything here can be copied:");
+        for cause in outcome::causes(&[&skipped], usize::MAX).0 {
+            eprintln!("{}", output::plain(&cause.text));
+        }
     }
     Ok(())
 }
@@ -128,6 +166,12 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
     explain_time(client, arguments.namespace.of(client), (name, reference)).await;
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
+    if arguments.total {
+        let query = [("path", directory.trim_matches('/')), ("root", reference.unwrap_or_default()), ("stat", "true")];
+        let mut total = Total::default();
+        total.add(&client::get(client, &client::with_query(&url, query), JSON).await?["items"][0]);
+        return total.print(&arguments);
+    }
     let mut version = reference.map(str::to_owned);
     // Directories that are still to be listed, the next one last.
     let mut open = vec![String::new()];

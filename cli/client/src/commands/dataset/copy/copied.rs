@@ -1,7 +1,7 @@
 //! The result of an upload or a download.
 
 /// How much `dataset cp` has copied, and where to.
-pub(super) struct Copied {
+pub(in crate::commands::dataset) struct Copied {
     pub files: u64,
     pub bytes: u64,
     /// The location of the copy, as it is shown to the user.

@@ -1,7 +1,7 @@
 //! Copies a file or a directory of a dataset to this machine.
 //!
 //! Invariants: all files come from one version; no symbolic link below the destination is followed; a link in the
-//! dataset that points outside the copied tree is replaced by its target.
+//! dataset that points outside the copied tree is replaced by its target, unless links are to be kept.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, PermissionsExt as _};
@@ -35,6 +35,7 @@ pub(super) struct Download<'a> {
     dataset: String,
     root: String,
     existing: Existing,
+    keeps_links: bool,
 }
 
 /// What happens to a local file that is in the way.
@@ -83,7 +84,7 @@ fn inside(directory: &Path, name: &str) -> Result<PathBuf> {
 }
 
 /// Whether a destination ends with `/` or `/.`, and so cannot be a file's own name.
-fn names_directory(destination: &Path) -> bool {
+pub(super) fn names_directory(destination: &Path) -> bool {
     let text = destination.as_os_str().as_encoded_bytes();
     text.ends_with(b"/") || text.ends_with(b"/.")
 }
@@ -128,7 +129,12 @@ impl<'a> Download<'a> {
     pub(super) async fn open(client: &'a Client, dataset: String, version: &str, existing: Existing) -> Result<Self> {
         let url = client::with_query(&format!("{dataset}/tree"), [("root", version), ("stat", "true")]);
         let root = text(&client::get(client, &url, JSON).await?, "root").to_owned();
-        Ok(Self { client, dataset, root, existing })
+        Ok(Self { client, dataset, root, existing, keeps_links: false })
+    }
+
+    /// Replaces no link by its target. This is for files that return to their own place, where their links work.
+    pub(super) fn keeping_links(self) -> Self {
+        Self { keeps_links: true, ..self }
     }
 
     /// Downloads the file or directory at `path` in the dataset `name` to `target`.
@@ -219,7 +225,8 @@ impl<'a> Download<'a> {
     async fn follow(&self, mut item: Item) -> Result<Item> {
         let target = text(&item.entry, "target");
         // An absolute link means the same wherever the copy is.
-        if item.entry["type"] != "symlink" || target.starts_with('/') || stays_inside(target, item.depth) {
+        let works = target.starts_with('/') || stays_inside(target, item.depth);
+        if item.entry["type"] != "symlink" || works || self.keeps_links {
             return Ok(item);
         }
         item.followed.push(item.source.clone());

@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::copied::Copied;
+use super::download::names_directory;
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::dataset::tree::joined;
 use crate::wait::WaitReason;
@@ -71,7 +72,7 @@ impl Upload<'_> {
         let path = destination.split('/').filter(|name| !matches!(*name, "" | ".")).collect::<Vec<_>>().join("/");
         let is_directory = match self.call(Method::GET, "tree", &[("path", &path), ("stat", "true")], Vec::new()).await
         {
-            Err(error) if reason(&error) == "NotFound" => destination.ends_with('/') && !local.is_dir(),
+            Err(error) if reason(&error) == "NotFound" => names_directory(Path::new(destination)) && !local.is_dir(),
             found => found?["items"][0]["type"] == "directory",
         };
         let top = if is_directory { inside(&path, local)? } else { path };

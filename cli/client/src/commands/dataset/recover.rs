@@ -1,0 +1,169 @@
+//! `fluvial restore PATH`: gets an earlier version of a file or directory back, by its own path or that of its copy.
+//!
+//! Invariants: nothing is overwritten without `--force`; no link is followed; nothing is written into a copy.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use fluvial_kinds::kinds::dataset::history::{Version, VersionInfo};
+use fluvial_kinds::kinds::{Cluster, Dataset};
+use fluvial_kinds::locations::{Holder, holders};
+use fluvial_kinds::uri::redacted;
+use kube::Client;
+
+use super::common::path;
+use super::copy;
+use super::file_history::FileHistory;
+use crate::client::{self, JSON};
+use crate::output::{self, Form, Line, Tone};
+use crate::{location, objects};
+
+/// What to get back, and where to put it.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    /// A local path or a URI, as the user has written it.
+    pub place: &'a str,
+    /// A version's time, number or tag.
+    pub at: Option<&'a str>,
+    pub to: Option<&'a Path>,
+    pub force: bool,
+}
+
+/// The datasets that have a place, and the place's real path if it is on this machine.
+struct Located<'a> {
+    holders: Vec<Holder<'a>>,
+    local: Option<PathBuf>,
+}
+
+fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Result<Located<'a>> {
+    let whole = location::parse(place);
+    // A location follows links, and cannot have every name. Such a path is found from a folder above it.
+    let path = Path::new(place);
+    let needs_folder = !place.contains("://") && (path.is_symlink() || whole.is_err());
+    let parsed = |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
+    if needs_folder && let Some((folder, below)) = path.ancestors().skip(1).find_map(parsed) {
+        let mut holders = holders(datasets, &folder, elsewhere);
+        for holder in &mut holders {
+            holder.path = Path::new(&holder.path).join(below).display().to_string();
+        }
+        if !holders.is_empty() {
+            return Ok(Located { holders, local: Some(Path::new(folder.path()).join(below)) });
+        }
+    }
+    let uri = whole?;
+    Ok(Located { holders: holders(datasets, &uri, elsewhere), local: uri.is_folder().then(|| uri.path().into()) })
+}
+
+pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) -> Result<()> {
+    let machine = fluvial_mount::machine::id();
+    let clusters = objects::list_visible::<Cluster>(client).await?;
+    let elsewhere = clusters.iter().filter(|cluster| cluster.machine().is_some_and(|other| other != machine));
+    let elsewhere: Vec<&str> = elsewhere.map(|cluster| cluster.metadata.name.as_str()).collect();
+    let datasets = objects::list::<Dataset>(client, namespace).await?;
+    let typed = request.place.trim_end_matches('/');
+    let Located { holders, local } = locate(&datasets, typed, &elsewhere)?;
+    let place = if local.is_some() { typed.to_owned() } else { redacted(typed) };
+    ensure!(
+        !holders.is_empty(),
+        "{place} lies in no source or copy that this fleet knows, so it has no earlier versions; `fluvial protect` keeps \
+         them from now on, and `fluvial sync` fetches files from any place"
+    );
+    for Holder { dataset, path, is_copy } in &holders {
+        let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
+        // The next sync would undo a change to a copy.
+        let own = local.as_deref().filter(|_| !is_copy);
+        let request = Request { place: &place, ..request };
+        if let Some(version) = choose(&history, &request, own).await? {
+            return restore(&history, &request, own, &version).await;
+        }
+    }
+    bail!("no version has {place}: it may be excluded, or was never there during a sync")
+}
+
+/// The version to restore. `None` if no version has the path. `own` is the path in a source on this machine.
+async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&Path>) -> Result<Option<Version>> {
+    let FileHistory { client, namespace, name, file, .. } = *history;
+    let place = request.place;
+    let all = versions(client, namespace, name, None).await?;
+    let Some(newest) = history.newest(&all).await? else { return Ok(None) };
+    if let Some(at) = request.at {
+        let named = versions(client, namespace, name, Some(at)).await?.pop().context("the hub names no version")?;
+        let Version { number, time, .. } = named.version;
+        ensure!(
+            history.has(number).await?,
+            "{place} is not in version {number} of {time:.0}; `fluvial dataset versions {name}:{file}` shows its history"
+        );
+        return Ok(Some(named.version));
+    }
+    if let Some(present) = own.and_then(|own| own.symlink_metadata().ok()) {
+        Box::pin(history.print(all)).await?;
+        let folder = Path::new(place).parent().unwrap_or(Path::new(place)).display();
+        let refill = format!("; `fluvial dataset cp {name}@1:{file} {folder} --skip-existing` adds only what it lacks");
+        let refill = if present.is_dir() { refill.as_str() } else { "" };
+        bail!("{place} exists: choose one of its versions with --at, as in `--at yesterday` or `--at 1`{refill}");
+    }
+    // A copy that is behind may be the only one that still has the file.
+    let readable: Vec<VersionInfo> = all.into_iter().filter(|info| info.readable).collect();
+    Ok(Some(history.newest(&readable).await?.unwrap_or(newest).version))
+}
+
+async fn restore(
+    history: &FileHistory<'_>,
+    request: &Request<'_>,
+    own: Option<&Path>,
+    version: &Version,
+) -> Result<()> {
+    let Request { place, to, force, .. } = *request;
+    let Version { number, time, .. } = *version;
+    let real = own.unwrap_or(Path::new(place));
+    let last = real.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
+    let usual = Path::new(if own.is_some() { place } else { last });
+    let is_beside = to.is_none() && !force && usual.symlink_metadata().is_ok();
+    let target = match to {
+        Some(to) => to.to_owned(),
+        None if is_beside => beside(usual, number)?,
+        // A download goes inside a directory that exists.
+        None => own.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
+    };
+    let dataset = path(history.namespace, history.name)?;
+    let download = copy::Version { dataset, number, file: history.file, name: last };
+    let copied = Box::pin(copy::download(history.client, download, target, force)).await?;
+    let amount = match copied.files {
+        0 => String::new(),
+        files => format!("; {}, {}", output::count(files, "file", "files"), output::bytes(copied.bytes)),
+    };
+    let is_in_place = own.is_some() && to.is_none() && !is_beside;
+    let result = if is_in_place { String::new() } else { format!(" to {}", copied.target) };
+    let mut lines =
+        vec![Line::new(Tone::Good, format!("Restored {place} as of {time:.0} (version {number}{amount}){result}."))];
+    if own.is_none() && to.is_none() {
+        lines.push(Line::note("only a source folder is restored in place; to keep this, put it into the source"));
+    } else if is_beside {
+        lines.push(Line::note(&format!("{place} stays as it is; --force replaces it")));
+    }
+    output::say(&lines)
+}
+
+async fn versions(client: &Client, namespace: &str, name: &str, reference: Option<&str>) -> Result<Vec<VersionInfo>> {
+    let url = client::with_query(&format!("{}/versions", path(namespace, name)?), reference.map(|it| ("version", it)));
+    objects::decode_answer(&client::get(client, &url, JSON).await?["items"])
+}
+
+/// The name for a version beside the present file, such as `notes.v3.txt`.
+fn beside(present: &Path, version: u64) -> Result<PathBuf> {
+    let stem = present.file_stem().context("name a place for the restored directory with --to")?.to_string_lossy();
+    let extension = present.extension().filter(|_| !present.is_dir()).map(|it| format!(".{}", it.to_string_lossy()));
+    let name = match extension {
+        Some(extension) => format!("{stem}.v{version}{extension}"),
+        None => format!("{}.v{version}", present.file_name().unwrap_or_default().to_string_lossy()),
+    };
+    let beside = present.with_file_name(name);
+    match beside.symlink_metadata() {
+        Ok(_) => bail!("{} exists already: name another place with --to", beside.display()),
+        Err(error) if error.kind() == ErrorKind::InvalidFilename => {
+            bail!("{}: {error}; name another place with --to", beside.display())
+        }
+        Err(_) => Ok(beside),
+    }
+}
