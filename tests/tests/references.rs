@@ -55,7 +55,8 @@ fn describe_command(words: &[&str], page: &mut String) {
 }
 
 fn help(words: &[&str]) -> String {
-    stdout_of(Command::new(fluvial_bin()).env_clear().args(words).arg("-h").output().unwrap()).unwrap()
+    stdout_of(Command::new(fluvial_bin()).env_clear().env("LINES", "1000").args(words).arg("-h").output().unwrap())
+        .unwrap()
 }
 
 #[test]

@@ -1,24 +1,18 @@
 //! Adds groups of commands and examples to `--help`, and tips to the errors for unknown commands and options.
 
+mod brief;
 mod guesses;
+mod layout;
 mod vocabulary;
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
-use clap::builder::styling::Style;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
-/// The headings of `fluvial --help`, with their commands.
-const GROUPS: [(&str, &str); 6] = [
-    ("Everyday work", "dataset storage sync protect ls status op search query ui"),
-    ("Check, move and back up", "verify cutover migrate backup restore repository catalog hook"),
-    ("Cache and compute", "mount unmount mounts placement load process flow schedule"),
-    ("Run a fleet", "up down demo doctor hub cluster member node token link multicluster"),
-    ("Users and access", "user namespace grant audit kubeconfig"),
-    ("Any object, and tools", "get describe apply edit label delete watch kubectl completion"),
-];
+pub use self::brief::brief;
+use self::layout::{GROUPS, HEADING, NAME};
 
 /// The examples, one on each line. A command with subcommands shows the first few examples of its subcommands.
 const EXAMPLES: &str = include_str!("help/examples.txt");
@@ -30,12 +24,13 @@ const SYNONYMS: &[(&str, &[&str])] = &[
     ("ls list", &["list", "dataset ls", "dataset list"]),
     ("cp copy upload download pull push", &["cp", "sync --no-delete", "dataset cp"]),
     ("s3 aws rclone", &["sync", "ls", "dataset s3"]),
-    ("lsd lsl lsf lsjson tree size du", &["ls"]),
+    ("lsd lsl lsf lsjson tree", &["ls"]),
+    ("size du", &["ls --total"]),
     ("version", &["versions", "--version", "dataset versions"]),
     ("history log", &["versions", "dataset versions", "op logs"]),
     ("changes compare", &["diff", "dataset diff"]),
     ("commit snapshot", &["tag", "dataset tag", "backup"]),
-    ("recover undelete checkout revert", &["cp", "rollback", "dataset cp", "dataset rollback", "restore"]),
+    ("recover undelete checkout revert", &["cp", "rollback", "restore", "dataset cp", "dataset rollback"]),
     ("check repair fix scrub fsck", &["verify"]),
     ("copies where locate replicas", &["describe", "dataset describe"]),
     ("rm remove", &["delete", "remove-copy"]),
@@ -53,12 +48,9 @@ const OPTION_SYNONYMS: [(&str, &str, &str); 6] = [
     ("fix", "repair", "--repair"),
     ("replicas count", "copies", "--copies N"),
     ("watch continuous", "follow", "--follow"),
-    ("progress verbose", "wait", "--wait, which shows the progress"),
+    ("progress", "wait", "--wait, which shows the progress"),
     ("version tag rev", "root", "NAME@TAG or NAME@NUMBER in place of the dataset's name"),
 ];
-
-const HEADING: Style = Style::new().bold().underline();
-const NAME: Style = Style::new().bold();
 
 /// Groups the commands, and gives each its examples.
 pub fn arrange(root: Command) -> Command {
@@ -166,7 +158,11 @@ fn meant_argument(command: &Command, word: &str, words: &[OsString]) -> Option<S
 fn meant(root: &Command, path: &str, word: &str) -> Vec<String> {
     let exists = |line: &String| {
         line == "--version"
-            || line.trim_end_matches(" --no-delete").split(' ').try_fold(root, Command::find_subcommand).is_some()
+            || line
+                .split(' ')
+                .take_while(|word| !word.starts_with("--"))
+                .try_fold(root, Command::find_subcommand)
+                .is_some()
     };
     let synonyms = SYNONYMS.iter().filter(|(words, _)| words.split(' ').any(|it| it == word)).flat_map(|(_, it)| *it);
     let mut found: Vec<String> = synonyms.map(|line| format!("{path}{line}")).filter(exists).collect();

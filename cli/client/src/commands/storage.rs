@@ -26,7 +26,7 @@ use crate::{client, objects, output};
 pub enum Command {
     /// Create a Storage, and check that its cluster can write to it.
     Create(Box<Create>),
-    /// Try every call that Fluvial needs, and name missing permissions and what the store can do.
+    /// Try every call that Fluvial needs. This names missing permissions, and what the store can do.
     Check(check::Check),
     /// Give a bucket's Storage another cluster, or any Storage other options and keys.
     Set(set::Set),
@@ -34,7 +34,7 @@ pub enum Command {
     Drain(drain::Drain),
     /// Take the copies in a Storage into this fleet, with their datasets, versions and tags. No file is copied.
     Adopt(adopt::Adopt),
-    /// Move the keys of all Storages and repositories from the namespace default to fluvial-system. Work goes on.
+    /// Move the keys of all Storages and repositories to fluvial-system. They leave the namespace default, and work goes on.
     MoveKeys(fleet_keys::MoveKeys),
 }
 

@@ -17,11 +17,6 @@ pub(super) const VERBS: &[Verb] = &[
     verb("sync mirror rsync", "sync", ""),
     verb("copy cp copyto copyurl upload download push pull", "sync --no-delete", ""),
     verb(
-        "restore",
-        "sync --no-delete",
-        "a synced copy comes back by a sync; 'fluvial restore' reads backup repositories",
-    ),
-    verb(
         "backup",
         "sync",
         "'fluvial protect' also keeps restore points; 'fluvial backup' writes to backup repositories",
@@ -32,11 +27,7 @@ pub(super) const VERBS: &[Verb] = &[
     verb("tree", "ls --recursive", ""),
     verb("lsl", "ls --recursive --long", ""),
     verb("lsjson", "ls --output json", ""),
-    verb(
-        "size du ncdu",
-        "ls --recursive --long",
-        "it shows the size of each file; no command adds them up for a location",
-    ),
+    verb("size du ncdu", "ls --total", ""),
     verb(
         "cat",
         "",
@@ -99,7 +90,8 @@ pub(super) const SWITCHES: &[(&str, Meaning)] = &[
         "-u --update --ignore-existing --no-overwrite --immutable",
         Missing("a file that differs is replaced; --keep-foreign stops instead if Fluvial did not write it"),
     ),
-    ("--summarize", Missing("--long shows the size of each file, but nothing adds them up")),
+    ("--summarize", Is("--total")),
+    ("-s -sh -hs", Needless("that is the default")),
     ("--one-way", Missing("'fluvial sync A --to B --no-delete --dry-run' lists what B lacks")),
     ("--delete-excluded", Missing("excluded files at the target are left alone")),
     ("--no-verify-ssl --no-check-certificate", Missing("name the server's CA with --option ca_file=PATH")),
