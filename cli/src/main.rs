@@ -7,6 +7,7 @@
 
 mod admin_kubeconfig;
 mod background;
+mod boot;
 mod catalog_options;
 mod commands;
 mod earlier_fleet;
@@ -18,6 +19,7 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory as _, FromArgMatches, Parser, Subcommand};
 use fluvial_cli_member::{children, member, multicluster, node};
 use fluvial_client::output::{self, verbosity};
@@ -116,9 +118,23 @@ fn log_filter(asked: Option<&str>, default: &str) -> EnvFilter {
 
 fn main() -> ExitCode {
     let words = fluvial_client::args::command_line();
-    let matches = command()
-        .try_get_matches_from(&words)
-        .unwrap_or_else(|error| help::with_tips(error, &command(), &words).exit());
+    let matches = match command().try_get_matches_from(&words) {
+        Ok(matches) => matches,
+        Err(error)
+            if error.kind() == ErrorKind::DisplayHelp
+                && let Some(brief) = help::brief(command(), &words) =>
+        {
+            return if output::styled(&brief).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+        }
+        Err(error)
+            if words.len() == 1
+                && let Some(brief) = help::brief(command(), &words) =>
+        {
+            eprint!("{brief}");
+            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
+        }
+        Err(error) => help::with_tips(error, &command(), &words).exit(),
+    };
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
     verbosity::choose(&matches);
     if matches!(&arguments.command, Command::Up(up) if up.background.is_some()) {
@@ -166,16 +182,7 @@ fn main() -> ExitCode {
                 Command::Multicluster(arguments) => multicluster::run(kubeconfig, arguments).await,
                 Command::ServeMount(arguments) => children::serve_mount(arguments).await,
                 Command::RunProcess(arguments) => children::supervise(&arguments),
-                Command::Client(command) if command.starts_fleet() && kubeconfig.is_none() => {
-                    on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| {
-                        command.run(kubeconfig, self::command)
-                    })
-                    .await
-                }
-                Command::Client(command) if command.is_interactive() => command.run(kubeconfig, self::command).await,
-                Command::Client(command) => {
-                    on_demand::while_fleet_runs(kubeconfig.clone(), command.run(kubeconfig, self::command)).await
-                }
+                Command::Client(command) => run_client(kubeconfig, command).await,
             };
             let error = outcome.as_ref().err().map(|error| format!("{error:#}"));
             traces::finish(&format!("fluvial {name}"), started, error.as_deref()).await;
@@ -198,6 +205,30 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Runs a command of the client, and looks after the local fleet if the command uses that.
+async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Command) -> anyhow::Result<()> {
+    let leaves_work = command.leaves_work();
+    let named = kubeconfig.clone();
+    if command.starts_fleet() && kubeconfig.is_none() {
+        on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command)).await?;
+    } else {
+        let was_stopped = on_demand::is_stopped(named.clone());
+        let outcome = if command.is_interactive() {
+            command.run(kubeconfig, self::command).await
+        } else {
+            on_demand::while_fleet_runs(named.clone(), command.run(kubeconfig, self::command)).await
+        };
+        match outcome {
+            Err(error) if was_stopped && !error.is::<clap::Error>() => anyhow::bail!(on_demand::STOPPED),
+            outcome => outcome?,
+        }
+    }
+    if leaves_work && on_demand::local_fleet(named).is_some() {
+        boot::note_reboot();
+    }
+    Ok(())
 }
 
 /// Raises the open file limit to the hard limit, since caches and mounts keep many files open.
@@ -245,6 +276,19 @@ mod tests {
         for it in command().get_subcommands() {
             let listed = text.matches(&format!("\n  {} ", it.get_name())).count();
             assert_eq!(listed, usize::from(!it.is_hide_set()), "{}: see `help::GROUPS`", it.get_name());
+        }
+    }
+
+    #[test]
+    fn the_short_help_of_every_command_fits_on_one_screen() {
+        let root = command();
+        let mut open = vec![(vec!["fluvial"], &root)];
+        while let Some((path, next)) = open.pop() {
+            let words: Vec<std::ffi::OsString> = path.iter().chain(&["-h"]).map(Into::into).collect();
+            // Without a shortened help, the whole one fits.
+            let help = help::brief(root.clone().term_width(100), &words).unwrap_or_default().to_string();
+            assert!(help.lines().count() < 24, "{path:?}:\n{help}");
+            open.extend(next.get_subcommands().map(|it| ([&path[..], &[it.get_name()]].concat(), it)));
         }
     }
 

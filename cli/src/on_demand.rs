@@ -19,6 +19,8 @@ use tokio::time::Instant;
 use crate::background::{self, DEFAULT_DATA_DIR, StartLock, in_home, resolved, running};
 use crate::earlier_fleet;
 
+pub(crate) const STOPPED: &str = "the local fleet is stopped; `fluvial up --detach` starts it again, with all its data";
+
 /// How long a waiting command gives its fleet to come back, as it does in an upgrade.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,6 +80,15 @@ async fn with_temporary_fleet<F: Future<Output = Result<()>>>(
     outcome.and(fleet.stop().await)
 }
 
+/// Starts the default local fleet as a command would, unless it is running.
+pub(crate) async fn ensure_running(data_dir: &Path) -> Result<()> {
+    let lock = StartLock::take(data_dir).await?;
+    if running(data_dir)?.is_none() {
+        background::print_notes(&background::start(data_dir, &lock, up(data_dir, "command")?).await?.ready);
+    }
+    Ok(())
+}
+
 /// The command that runs the fleet.
 fn up(data_dir: &Path, purpose: &str) -> Result<Command> {
     let mut command = background::this_program()?;
@@ -94,16 +105,27 @@ fn lies_in(kubeconfig: &Path, data_dir: &Path) -> bool {
     data_dir.canonicalize().is_ok_and(|real| kubeconfig.starts_with(real))
 }
 
+/// The real kubeconfig and the data directory of the default local fleet, if a command with this kubeconfig uses it.
+pub(crate) fn local_fleet(kubeconfig: Option<PathBuf>) -> Option<(PathBuf, PathBuf)> {
+    let local = resolved(kubeconfig).zip(in_home(DEFAULT_DATA_DIR).ok());
+    local.filter(|(kubeconfig, data_dir)| lies_in(kubeconfig, data_dir))
+}
+
+/// Whether a command with this kubeconfig is meant for the default local fleet, and that exists but does not run.
+pub(crate) fn is_stopped(kubeconfig: Option<PathBuf>) -> bool {
+    let Ok(data_dir) = in_home(DEFAULT_DATA_DIR) else { return false };
+    // A fleet that stops cleanly removes the link to its kubeconfig.
+    let is_meant = (kubeconfig.is_none() && resolved(None).is_none()) || local_fleet(kubeconfig).is_some();
+    is_meant && data_dir.join("kubeconfig").exists() && matches!(running(&data_dir), Ok(None))
+}
+
 /// Runs `work`, but fails if it uses the default local fleet and that stops. Commands wait through the outages of other
 /// fleets, but no service manager restarts this one.
 pub(crate) async fn while_fleet_runs(
     kubeconfig: Option<PathBuf>,
     work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
-    let local = resolved(kubeconfig).zip(in_home(DEFAULT_DATA_DIR).ok());
-    let Some((kubeconfig, data_dir)) = local.filter(|(kubeconfig, data_dir)| lies_in(kubeconfig, data_dir)) else {
-        return work.await;
-    };
+    let Some((kubeconfig, data_dir)) = local_fleet(kubeconfig) else { return work.await };
     let process = || running(&data_dir).ok().flatten();
     let first_process = process();
     let first_settings = fs::read(&kubeconfig).ok();

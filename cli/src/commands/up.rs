@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use crate::background::{self, DEFAULT_DATA_DIR, PID_FILE, StartLock, in_home, resolved};
 use crate::catalog_options::CatalogOptions;
 use crate::local::{self, Federation, FederationConfig, Purpose};
+use crate::{boot, on_demand};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -45,6 +46,9 @@ pub(crate) struct Arguments {
     /// Return when the fleet is ready and keep it running until `fluvial down`. It logs to up.log in the data directory.
     #[arg(short, long)]
     detach: bool,
+    /// Start the default fleet now, and let your systemd start it after each reboot. This takes no other option.
+    #[arg(long, exclusive = true)]
+    at_boot: bool,
     /// Marks the background process, and names the process that waits for its start.
     #[arg(long, hide = true, value_name = "PID")]
     pub background: Option<u32>,
@@ -67,6 +71,11 @@ pub(crate) struct Down {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
+    if arguments.at_boot {
+        let data_dir = std::path::absolute(in_home(DEFAULT_DATA_DIR)?)?;
+        on_demand::ensure_running(&data_dir).await?;
+        return boot::enable(&data_dir).await;
+    }
     let Arguments {
         data_dir, hubs, mut members, listen, catalog, background: parent, purpose, engines, metrics, ..
     } = arguments;
@@ -187,7 +196,8 @@ pub(crate) async fn down(kubeconfig: Option<PathBuf>, Down { data_dir, timeout }
     let current = || Some(resolved(kubeconfig)?.parent()?.to_owned()).filter(|folder| folder.join(PID_FILE).exists());
     let data_dir = data_dir.or_else(current).map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
     if background::stop(&data_dir, timeout).await? {
-        output::print(&format!("stopped; the fleet's data stays in {}", data_dir.display()))
+        let place = output::places::as_paths(&format!("file://{}", std::path::absolute(&data_dir)?.display()));
+        output::print(&format!("The fleet has stopped. Its data stays in {place}."))
     } else {
         output::print(&format!("no fleet is running in {}", data_dir.display()))
     }

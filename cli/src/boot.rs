@@ -1,0 +1,95 @@
+//! Lets the user's systemd start the local fleet after a reboot.
+
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use fluvial_client::output;
+use tokio::process::Command;
+
+use crate::background::in_home;
+
+const UNIT: &str = "fluvial.service";
+/// The link that `systemctl enable` makes, relative to the directory of the user's units.
+const ENABLED: &str = "default.target.wants/fluvial.service";
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+fn units() -> Result<PathBuf> {
+    let stated = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    Ok(stated.map_or_else(|| in_home(".config"), Ok)?.join("systemd/user"))
+}
+
+/// Says what becomes of work that goes on in the local fleet when the machine restarts.
+pub(crate) fn note_reboot() {
+    output::aside(if units().is_ok_and(|units| units.join(ENABLED).exists()) {
+        "note: after a reboot, systemd starts the local fleet again, and this goes on"
+    } else {
+        "note: a reboot stops this until `fluvial up --detach`; to avoid that, run `fluvial up --at-boot`"
+    })
+}
+
+/// Installs and enables a unit that runs the default fleet, which is in `data_dir`.
+pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
+    let program = std::env::current_exe().context("finding this program")?;
+    let file = units()?.join(UNIT);
+    let writing = || format!("writing {}", file.display());
+    std::fs::create_dir_all(units()?).with_context(writing)?;
+    std::fs::write(&file, unit(&program, data_dir)?).with_context(writing)?;
+    let enabled = call("systemctl", &["--user", "enable", UNIT]).await;
+    if let Err(error) = enabled {
+        bail!("{} was written, but could not be enabled: {error:#}", file.display());
+    }
+    let when = match call("loginctl", &["--no-ask-password", "enable-linger"]).await {
+        _ if !Path::new("/run/systemd/system").exists() => {
+            output::aside(
+                "warning: systemd does not run this machine now; unless it does after the reboot, nothing starts",
+            );
+            "when your systemd does"
+        }
+        Ok(()) => "when the machine does",
+        Err(_) => {
+            output::aside("note: to start it before you log in, run `sudo loginctl enable-linger $USER`");
+            "when you log in"
+        }
+    };
+    output::aside(&format!("The local fleet now starts {when}. To undo that: systemctl --user disable fluvial"));
+    Ok(())
+}
+
+/// The unit's text. After `fluvial down` the fleet has ended cleanly, so systemd does not restart it.
+fn unit(program: &Path, data_dir: &Path) -> Result<String> {
+    let [program, data_dir] = [program, data_dir].map(|path| path.to_str().map(quoted));
+    let (program, data_dir) = program.zip(data_dir).context("systemd takes only paths in UTF-8")?;
+    // Only the arguments are searched for variables.
+    let data_dir = data_dir.replace('$', "$$");
+    Ok(format!(
+        "[Unit]\nDescription=Fluvial's local fleet\n\n\
+         [Service]\nExecStart={program} up --purpose command --data-dir {data_dir}\nRestart=on-failure\nRestartSec=30\n\n\
+         [Install]\nWantedBy=default.target\n"
+    ))
+}
+
+/// One word of a command line in a unit (systemd.syntax(7), "Quoting").
+fn quoted(word: &str) -> String {
+    format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('%', "%%"))
+}
+
+async fn call(program: &str, arguments: &[&str]) -> Result<()> {
+    let ended = tokio::time::timeout(TIMEOUT, Command::new(program).args(arguments).kill_on_drop(true).output()).await;
+    let Output { status, stderr, .. } =
+        ended.with_context(|| format!("{program} did not answer"))?.with_context(|| format!("running {program}"))?;
+    if status.success() { Ok(()) } else { bail!("{program}: {}", String::from_utf8_lossy(&stderr).trim()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn odd_paths_stay_single_words() {
+        let text = unit(Path::new("/my bin/100%/fluvial"), Path::new("/home/$a \"b\"")).unwrap();
+        let expected = r#"ExecStart="/my bin/100%%/fluvial" up --purpose command --data-dir "/home/$$a \"b\"""#;
+        assert!(text.lines().any(|line| line == expected), "{text}");
+    }
+}
