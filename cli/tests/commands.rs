@@ -146,9 +146,7 @@ fn get_supports_every_format_and_kind_alias() {
     assert_eq!((empty.status.code(), empty.stdout.len()), (Some(0), 0));
     assert_eq!(String::from_utf8_lossy(&empty.stderr), "no placements found in namespace default\n");
     let described = bed.run(&["describe", "dataset", "d"]).unwrap();
-    for part in
-        ["Name:         d\n", "Namespace:    default\n", "Labels:\n  team: a\n", "Spec:\n  mounts:\n", "Events: none\n"]
-    {
+    for part in ["Dataset:    d\n", "Source:     /data\n", "Contents:   not listed yet\n", "Labels:     team=a\n"] {
         assert!(described.contains(part), "{part}: {described}");
     }
     assert!(bed.run(&["cluster", "list"]).unwrap().starts_with("NAME   STATE"));

@@ -67,7 +67,7 @@ fn two_migrations_over_one_link_share_its_bandwidth() {
     assert_eq!(plan["seconds"], json!(3.0), "{plan}");
     assert!((plan["cost"].as_f64().unwrap() - 0.0056623).abs() < 1e-6, "{plan}");
     let output = api.fluvial(&["migrate", "one", "--to", "s3", "--dry-run"]).unwrap();
-    assert!(output.contains("At least:   3 s") && output.contains("link egress carries"), "{output}");
+    assert!(output.contains("At least:   3.0 s") && output.contains("link egress carries"), "{output}");
 
     let started = Instant::now();
     api.begin_migration("one", "one", "s3");

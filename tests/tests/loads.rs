@@ -62,7 +62,7 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
 
     let done =
         api.fluvial(&["load", "set", "--path", "/model/", "--wait", "--timeout", "60s", "--name", "one"]).unwrap();
-    assert!(done.contains("one: Complete, 2 files, 20.0 MiB"), "{done}");
+    assert!(done.contains("Cached 2 files (20.0 MiB)"), "{done}");
     let held = api.wait_until("cachelocation", "set.a", "/status/cachedFiles", |files| *files == 2);
     assert_eq!(held["status"]["cachedBytes"], (20 << 20) + 1, "{held}");
     fs::remove_file(source.join("model/weights")).unwrap();
@@ -93,7 +93,7 @@ fn load_fetches_selected_paths_into_cache_and_page_cache() {
         assert!(before < 10 << 20, "{before} bytes are still in memory");
         let load = ["load", "set", "--path", "model", "--tier", "page-cache", "--wait", "--timeout", "60s"];
         let done = api.fluvial(&load).unwrap();
-        assert!(done.contains("Complete"), "{done}");
+        assert!(done.contains("Cached 2 files"), "{done}");
         seen.push(in_memory(&cache));
     }
     let loads: Value = serde_json::from_str(&api.kubectl(&["get", "dataloads", "-o", "json"]).unwrap()).unwrap();

@@ -399,7 +399,7 @@ fn a_migration_outlasts_its_credentials_and_the_next_one_sends_only_what_changed
     assert!(differences.contains("new") && !differences.contains("private"), "{differences}");
     api.begin_migration("second", "tree", "s3");
     let (_, message) = api.ended("second");
-    assert!(message.contains("4 B transferred, 4.0 MiB unchanged; 1 left out"), "{message}");
+    assert!(message.contains("except for 1 entry; 4 B transferred, 4.0 MiB unchanged"), "{message}");
     assert!(message.contains("; the previous copy"), "{message}");
     api.wait_until("dataset", "tree", "/status/homes", |homes| homes.as_array().map(Vec::len) == Some(1));
     assert_eq!(minio.keys("bucket").len(), 18, "17 files and the private directory's marker");

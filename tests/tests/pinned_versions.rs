@@ -126,7 +126,7 @@ fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
     fs::remove_dir_all(&source).unwrap();
 
     let loaded = run(api, "load set@1 --path changed --wait").unwrap();
-    assert!(loaded.contains("Complete, 1 file"), "{loaded}");
+    assert!(loaded.contains("Cached 1 file"), "{loaded}");
     let placed = run(api, "placement create old --dataset set@1 --wait").unwrap();
     assert!(placed.contains("Ready, 3.0 MiB, 4 files"), "{placed}");
     fs::remove_dir_all(up.folder().join("safe")).unwrap();

@@ -75,14 +75,14 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
 fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     let up = Up::start(1, &["a"]);
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/train"));
-    run(api, "sync d --to one --path train --wait", 0, "10 added");
+    run(api, "sync d --to one --path train --wait", 0, "verified 10 file");
     assert_eq!((tree::difference(&source, &mirror), states(api)), (String::new(), vec!["one mirror Ready".into()]));
     run(api, "dataset rescan d", 0, "nothing changed");
     fs::write(mirror.join("theirs"), "theirs").unwrap();
 
     (0..6).for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
     let plan = run(api, "sync d --to one --dry-run", 0, "the real run would stop: 6 of the copy's 10 files");
-    assert!(plan.contains("Removed     5") && plan.contains("Bytes:      0"), "{plan}");
+    assert!(plan.contains("  - 5\n") && plan.contains("Would remove 6 files in"), "{plan}");
     run(api, "sync d --to one --wait", 1, "--max-delete 6");
     assert!(mirror.join("0").exists() && states(api) == ["one mirror Ready"]);
     run(api, "sync d --to one --wait --max-delete 6", 0, "6 removed");
@@ -120,7 +120,7 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     let time = fs::metadata(source.join("3")).unwrap().modified().unwrap();
     fs::write(source.join("3"), "FILE 3").unwrap();
     fs::File::open(source.join("3")).unwrap().set_modified(time).unwrap();
-    run(api, "migrate d --to one --dry-run", 0, "0 added, 1 changed");
+    run(api, "migrate d --to one --dry-run", 0, "Would change 1 file in");
     run(api, "dataset cat d:3", 0, "FILE 3");
     run(api, "migrate d --to one --wait", 0, "6 B transferred");
     api.wait_until("dataset", "d", "/status/homes", |homes| homes[1].is_null());
@@ -149,7 +149,7 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     let long = format!("{deep}/{}", "y".repeat(30));
     fs::write(source.join(&long), "long").unwrap();
 
-    run(api, "migrate d --to cloud --dry-run", 0, "1 cannot be copied");
+    run(api, "migrate d --to cloud --dry-run", 0, "1 failed: ");
     for verb in ["migrate", "sync"] {
         run(api, &format!("{verb} d --to cloud --name {verb} --wait"), 1, "Incomplete");
         let rows: Value = serde_json::from_str(&run(api, &format!("op report {verb} -o json"), 0, "")).unwrap();
@@ -162,7 +162,7 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
     fs::rename(source.join(&long), source.join("short")).unwrap();
     fs::remove_dir_all(source.join("x".repeat(250))).unwrap();
     for verb in ["migrate", "sync"] {
-        run(api, &format!("{verb} d --to cloud --name {verb}-2 --wait"), 0, "Complete");
+        run(api, &format!("{verb} d --to cloud --name {verb}-2 --wait"), 0, "verified");
         assert_eq!(api.get("datamigrate", &format!("{verb}-2")).unwrap()["status"]["changes"]["bytes"], 4);
     }
     assert_eq!(minio.keys("data").len(), 22);
@@ -255,12 +255,7 @@ fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mou
     assert!(api.read("/metrics").unwrap().contains(r#"fluvial_sync_lag_seconds{storage="one"}"#));
 
     fs::write(mirror.join("their [notes]*"), "theirs").unwrap();
-    run(
-        api,
-        "cutover d --to one",
-        0,
-        "are equal, except for 1 kept at the target that this sync did not write (11 files",
-    );
+    run(api, "cutover d --to one", 0, "are equal, except for 1 entry:\n  1 only at the target");
     api.complete("follower");
     let retired = up.folder().join("retired");
     fs::rename(&source, &retired).unwrap();
@@ -294,12 +289,12 @@ fn sync_and_repair_work_over_a_relay() {
     api.path_storage("there", "b", &folder.join("there"));
     let source = small_dataset(api, folder);
     api.apply("apiVersion: fluvial.io/v1alpha1\nkind: Link\nmetadata: {name: l}\nspec: {from: a, to: b, egressPricePerGB: 1.0e9}").unwrap();
-    run(api, "sync d --to there --dry-run", 0, "relay by b through a");
+    run(api, "sync d --to there --dry-run", 0, "Route:");
     run(api, "sync d --to there --max-cost 5 --wait", 1, "60.00 exceeds");
-    run(api, "sync d --to there --wait", 0, "10 added");
+    run(api, "sync d --to there --wait", 0, "verified 10 file");
     fs::rename(source.join("1"), source.join("renamed")).unwrap();
     fs::write(source.join("2"), "22").unwrap();
-    run(api, "sync d --to there --max-cost 5 --wait", 0, "1 changed, 1 renamed, 8 unchanged, 2 B transferred");
+    run(api, "sync d --to there --max-cost 5 --wait", 0, "1 changed, 1 renamed, 8 unchanged.");
     fs::remove_file(folder.join("there/d/5")).unwrap();
     run(api, "verify d --repair", 0, "1 repaired");
     assert_eq!(tree::difference(&source, &folder.join("there/d")), "");

@@ -38,16 +38,16 @@ refuses 'nothing was installed' fluvial member join --platform kubernetes --hub 
 # A failed job shows its output, and appears with its reason.
 refuses 'fluvial op logs broken' fluvial process numbers --name broken --mount-path /mnt --wait -- sh -c 'echo oops; exit 7'
 grep -qx oops output
-prints '^broken +process +numbers +Failed.*exit code 7' fluvial op list
-sed -n 2p output | grep '^broken'
-prints 'Kind: +DataProcess' fluvial op describe broken
+prints '^process +numbers +Failed .* broken .*exit code 7' fluvial op list
+sed -n 2p output | grep ' broken '
+prints 'Problem: .*exit code 7' fluvial op describe broken
 fluvial placement create nowhere --dataset numbers --cluster-selector tpu=yes
 refuses 'already exists.*placement edit nowhere' fluvial placement create nowhere --dataset numbers --cluster a
 until fluvial status | grep 'nowhere.* a: not chosen: its labels do not match'; do sleep 0.1; done
 prints 'broken.*exit code 7' fluvial status
 prints '^archive +b .* 1 +575 KiB +Ready' fluvial storage list
 until prints '^numbers +575 KiB +1 +1 +2/2 +Ready' fluvial dataset list; do sleep 0.1; done
-prints ' sync +numbers +Complete' fluvial op list
+prints '^sync +numbers +Complete' fluvial op list
 fluvial dataset create typo --source "$PWD/sorce"
 until prints '^typo +- +- +- +0 +Failed .*sorce' fluvial dataset get typo; do sleep 0.1; done
 fluvial dataset delete typo

@@ -29,7 +29,9 @@ same project downloaded
 
 # A rule and a backup keep them too, and a rule names what it leaves out.
 mkfifo project/pipe
-fluvial protect ./project --to ./disk/project | grep 'matched its source, except for 1 left out.*1 left out: "pipe"'
+fluvial protect ./project --to ./disk/project >said
+grep 'matched its source .*, except for 1 entry' said
+grep '1 left out: "pipe"' said
 rm project/pipe
 same project disk/project
 fluvial delete copyrule project
@@ -50,7 +52,7 @@ fluvial sync s3://raw/photos --to s3://archive/photos
 # Hard links are counted.
 mkdir site && echo 1 >site/index && ln site/index site/twin
 mkdir -p www/old && for name in old/a old/b index debug.log; do echo theirs >"www/$name"; done
-fluvial sync ./site --to ./www --exclude '*.log' | grep '2 without some of their metadata'
+fluvial sync ./site --to ./www --exclude '*.log' | grep 'without some metadata'
 
 # An exact mirror loses other people's files, but only within the limit.
 refused --delete-foreign fluvial sync ./site --to ./www --delete

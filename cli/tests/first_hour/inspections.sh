@@ -16,8 +16,8 @@ cp -a a b
 # None of these leaves a fleet behind.
 test "$(fluvial ls ./a | xargs)" = "1 deep/ link"
 says '4 equal, 0 different, 0 missing' fluvial verify ./a ./b
-says 'All targets' fluvial sync ./a --to ./disk/a --to s3://archive/a --dry-run
-test "$(grep -c 'Added .*deep/2' said)" = 2
+says 'Would add 4 files to s3://archive/a' fluvial sync ./a --to ./disk/a --to s3://archive/a --dry-run
+test "$(grep -c '^  + deep/2' said)" = 2
 test ! -e disk
 test ! -e ~/.local/share/fluvial
 
@@ -57,7 +57,7 @@ says '1 equal' fluvial verify ./kitten s3://raw/photos/cat.jpg
 
 echo three >a/3 && rm a/deep/2
 fluvial sync ./a --to s3://archive/a --dry-run >unstored
-grep '1 added, 0 changed, 0 renamed, 1 removed' unstored
+grep 'Would add 1 file and remove 1 in' unstored
 says 'Following' fluvial sync ./a --to s3://archive/a --follow --dry-run
 says 'deep/2' fluvial sync a@1 --to ./old --dry-run
 says '--max-delete' fluvial sync ./a --to s3://archive/a --max-delete 0 --dry-run
@@ -87,7 +87,7 @@ rm -r huge
 mkdir ~/.aws
 printf '[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n' "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY" >~/.aws/credentials
 unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY
-says '1 added' fluvial sync s3://raw/photos --to s3://archive/photos --dry-run
+says 'Would add 1 file' fluvial sync s3://raw/photos --to s3://archive/photos --dry-run
 fluvial sync s3://raw/photos --to s3://archive/photos
 says '1 equal' fluvial verify s3://raw/photos s3://archive/photos
 

@@ -12,7 +12,7 @@ secrets=(AWS_CONFIG_FILE=hunter2 AZURE_STORAGE_KEY=hunter2 GOOGLE_APPLICATION_CR
 env "${secrets[@]}" flock -n a.lock fluvial sync ./a --to ./copy/a 2>a.said &
 env "${secrets[@]}" flock -n b.lock fluvial sync ./b --to ./copy/b 2>b.said
 wait $!
-test "$(cat ./?.said | grep -c '^started a local fleet')" = 1
+test "$(cat ./?.said | grep -c '^note: started a local fleet')" = 1
 flock -n a.lock flock -n b.lock true
 variables=/proc/$(cat "$fleet/up.pid")/environ
 grep -q AWS_EC2_METADATA_DISABLED "$variables"

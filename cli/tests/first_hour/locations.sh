@@ -12,13 +12,13 @@ test "$(ls -A)" = photos
 test ! -e ~/.local/share/fluvial
 test ! -e ~/.config/fluvial
 
-fluvial sync ./photos --to ./disk/photos 2>said
+fluvial sync ./photos --to ./disk/photos -v 2>said
 diff -r photos disk/photos
-test "$(grep -c '^started a local fleet\|^registered ' said)" = 3
+test "$(grep -c '^note: started a local fleet\|^note: registered ' said)" = 3
 
 ln -s photos link
 echo 4 >photos/4.jpg
-fluvial sync "file://$PWD/link/" --to disk/../disk/photos/ 2>said | grep '1 added'
+fluvial sync "file://$PWD/link/" --to disk/../disk/photos/ -v 2>said | grep '1 added'
 ! grep registered said || exit 1
 fluvial sync ./disk/photos --to ./other --dry-run
 test "$(count datasets) $(count storages)" = "1 1"
@@ -44,7 +44,7 @@ grep -x six unrelated/photos/4.jpg
 # The fleet starts again by itself, and has none of the keys of the command that started it.
 fluvial down
 fluvial sync s3://raw/photos --to s3://archive/photos
-fluvial sync minio://raw/photos/ --to s3://archive/photos/ 2>said
+fluvial sync minio://raw/photos/ --to s3://archive/photos/ -v 2>said
 ! grep registered said || exit 1
 AWS_SECRET_ACCESS_KEY=wrong refused "cannot be read at $AWS_ENDPOINT_URL" fluvial sync s3://raw/photos --to s3://archive/photos
 fluvial sync s3://raw/photos --to s3://archive/photos 2>said
@@ -59,7 +59,7 @@ test "$(count datasets) $(count storages)" = "2 2"
 
 fluvial protect ./photos --to ./a --to ./b
 diff -r photos a && diff -r photos b
-fluvial protect ./photos --to ./a --to ./b 2>&1 | grep unchanged
+fluvial protect ./photos --to ./a --to ./b -v 2>&1 | grep unchanged
 fluvial protect photos --copies 9 --name too-many 2>&1 | grep 'warning: photos: the rule cannot be met'
 fluvial delete copyrule too-many
 fluvial delete copyrule photos

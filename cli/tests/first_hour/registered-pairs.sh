@@ -43,7 +43,7 @@ copies >before
 
 sync_all fluvial 2>&1 | tee said
 test "$(grep -c 'is up to date' said)" = 3
-! grep -E '^registered |[0-9] (added|changed|taken over)' said || exit 1
+! grep -E 'later syncs|Copied|took over' said || exit 1
 copies | diff before -
 
 # The copies still know their files and their tagged versions.

@@ -20,7 +20,7 @@ fluvial sync ./disk --to ./far/disk
 test "$(ls -A far/disk)" = photos
 mv photos pictures
 refused 'add --take-over' fluvial sync ./pictures --to ./disk/photos
-fluvial sync ./pictures --to ./disk/photos --take-over | grep ' 0 B transferred\| 0 B transferred'
+fluvial sync ./pictures --to ./disk/photos --take-over | grep '^Found .* unchanged file'
 test "$(fluvial dataset cat photos@v1:4.jpg)" = 4
 
 # A second machine goes on with a copy only while it has all of it.

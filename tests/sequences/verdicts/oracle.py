@@ -140,7 +140,7 @@ class Pass:
 
     def _has_reservation(self) -> bool:
         if self.command == "rule":
-            return bool(re.search("except|left out", self.outcome.message))
+            return bool(re.search("except|left out|without some", self.outcome.message))
         return not BARE_VERDICT.search(self.outcome.message)
 
     def _check_report(self) -> Violations:

@@ -291,7 +291,7 @@ class Compare(Step):
             compared = {*files(now.source), *files(now.target), *odd} - set(markers)
             differences = [one for one in differences if one.path in compared]
         lacking = [difference for difference in differences if difference.kind != "extra"]
-        has_compared = re.search(r"^\d+ equal, ", result.output.decode(), re.MULTILINE)
+        has_compared = re.search(r"^[\d,]+ equal, ", result.output.decode(), re.MULTILINE)
         is_empty = not files(now.source).keys() & now.selected
         if result.ok:
             allowed = [

@@ -171,7 +171,11 @@ fn a_bucket_is_relayed_for_as_long_as_the_cluster_does_not_reach_it() {
     run(api, "placement create lazy --dataset set --cluster b --on-demand --wait --timeout 2m");
     let route = api.get("cachelocation", "set.b").unwrap()["status"]["route"].to_string();
     assert!(route.contains("relay from") && route.contains("cannot read"), "{route}");
-    assert!(run(api, "describe placement lazy").contains("set.b: relay from"));
+    assert!(
+        run(api, "describe placement lazy")
+            .lines()
+            .any(|line| line.contains("set in b is") && line.contains("relay from"))
+    );
     run(api, "process set --cluster b --wait --timeout 2m -- grep -q first /data/note");
     run(api, "placement create near --dataset set --cluster b --wait --timeout 2m");
     assert!(network.dropped() > 0);

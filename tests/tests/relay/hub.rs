@@ -28,7 +28,10 @@ fn a_copy_through_the_hub_keeps_its_work_when_the_hub_or_an_agent_is_killed() {
 
     let copy = federation.folder().join("there/mirror");
     let plan = api.fluvial(&["sync", "tree", "--to", copy.to_str().unwrap(), "--dry-run"]).unwrap();
-    assert!(plan.contains("relay by b through a") && plan.contains("large.bin") && !copy.exists(), "{plan}");
+    assert!(
+        plan.contains("relay by b through a") && plan.contains("Would add 1,501 files") && !copy.exists(),
+        "{plan}"
+    );
 
     let start = Instant::now();
     api.begin_migration("over", "tree", "there");

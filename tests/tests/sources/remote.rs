@@ -39,7 +39,7 @@ fn a_model_is_read_and_synced_to_an_sftp_storage_that_keeps_a_tagged_version() {
 
     run(api, "storage create hub --cluster a --uri hf://org/model", 1, "hf is read-only");
     run(api, &format!("storage create box --cluster a --uri {} {}", server.uri("models"), key_options(&server)), 0, "");
-    run(api, "sync model --to box --path model --wait", 0, "2 added");
+    run(api, "sync model --to box --path model --wait", 0, "verified 2 file");
     assert!(fs::read(mirror.join("onnx/weights")).unwrap() == weights);
     run(api, "dataset tag model v1", 0, "");
     hub.state().downloaded = 0;
@@ -70,7 +70,7 @@ fn an_sftp_source_is_read_and_synced_once_its_host_key_is_trusted() {
     run(api, "dataset cat set:raw/1.csv", 0, "first");
 
     api.path_storage("disk", "a", &disk);
-    run(api, "sync set --to disk --path set --wait", 0, "2 added");
+    run(api, "sync set --to disk --path set --wait", 0, "verified 2 file");
     run(api, "sync set --to disk --wait", 0, "2 unchanged");
     fs::write(source.join("raw/1.csv"), "FIRST").unwrap();
     run(api, "sync set --to disk --wait", 0, "1 changed");
@@ -91,7 +91,7 @@ fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
     }
     run(api, "storage check homes", 0, "");
     run(api, "migrate set --to homes --wait", 0, "complete and verified");
-    run(api, "sync set --to mirrors --wait", 0, "1 added");
+    run(api, "sync set --to mirrors --wait", 0, "verified 1 file");
     run(api, "cutover set --to mirrors", 0, "");
     fs::remove_dir_all(&source).unwrap();
     run(api, "dataset cat set:a", 0, "contents");
@@ -114,7 +114,7 @@ fn reading_the_source_finds_sftp_files_of_one_size_and_second_that_were_swapped(
     write("1", "2");
     run(api, &format!("dataset create set --mount {} {} --wait", server.uri("source"), key_options(&server)), 0, "");
     api.path_storage("one", "a", &up.folder().join("one"));
-    run(api, "sync set --to one --wait", 0, "2 added");
+    run(api, "sync set --to one --wait", 0, "verified 2 file");
     write("2", "1");
     run(api, "cutover set --to one --read-source", 0, "are equal");
     assert_eq!(["a", "b"].map(|name| fs::read_to_string(mirror.join(name)).unwrap()), ["2", "1"]);

@@ -31,7 +31,7 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
         fs::write(source.join(name), name).unwrap();
     }
     run(api, &format!("dataset create odd --mount {} --option skip_unsupported=true --wait", source.display()), 0, "");
-    run(api, "sync odd --to one --wait", 0, "is up to date: 2 added");
+    run(api, "sync odd --to one --wait", 0, "is up to date.");
     assert_eq!(
         api.query("select is_equal, copied from copy_accounts").unwrap(),
         json!([{ "is_equal": 1, "copied": 2 }])
@@ -43,8 +43,11 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
 
     UnixListener::bind(source.join("socket")).unwrap();
     fs::write(mirror.join("theirs"), "theirs").unwrap();
-    let verdict = "is up to date, except for 1 left out, 1 kept at the target that left the source and 1 kept at";
-    run(api, "sync odd --to one --no-delete --name second --wait", 0, verdict);
+    let said =
+        run(api, "sync odd --to one --no-delete --name second --wait -v", 0, "is up to date, except for 3 entries");
+    for cause in ["1 left out: \"socket\"", "1 only at the target: \"leaves\"", "1 only at the target: \"theirs\""] {
+        assert!(said.contains(cause), "{said}");
+    }
     run(api, "delete datamigrate second", 0, "");
     assert_eq!(entries(api), ["one foreign theirs", "one left_out socket", "one retained leaves"]);
     let totals = api.query("select is_equal, at_source, at_target from copy_accounts").unwrap();
@@ -61,8 +64,8 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
     let plan = api.fluvial(&["cutover", "odd", "--to", "one", "--dry-run"]).unwrap_or_else(|said| said);
     assert!(plan.contains("the real run would stop: the source has entries that are not copied"), "{plan}");
     run(api, "cutover odd --to one", 1, "--allow-left-out");
-    run(api, "cutover odd --to one --allow-left-out", 0, "source and copy are equal, except for 1 left out");
-    run(api, "verify odd --old-source", 0, "except for 1 left out");
+    run(api, "cutover odd --to one --allow-left-out", 0, "source and copy are equal, except for 2 entries");
+    run(api, "verify odd --old-source", 0, "except for 1 entry");
     fs::rename(source.join("socket"), source.join("another")).unwrap();
     run(api, "verify odd --old-source", 1, "they are not the 1 that the cutover left out");
     run(api, "verify odd --old-source --allow-left-out", 0, "another");
@@ -81,15 +84,15 @@ fn a_verdict_and_a_repair_concern_only_the_named_copy() {
     fs::write(folder.join("disk/monday/theirs"), "theirs").unwrap();
     fs::create_dir(folder.join("work")).unwrap();
     fs::write(folder.join("work/file"), "first").unwrap();
-    run(api, &format!("sync {at}/work --to {at}/disk/monday"), 0, "except for 1 kept");
+    run(api, &format!("sync {at}/work --to {at}/disk/monday"), 0, "except for 1 entry");
     run(api, &format!("sync {at}/work --to {at}/disk/tuesday"), 0, "");
     fs::write(folder.join("disk/monday/file"), "edited").unwrap();
 
-    let said = run(api, &format!("verify {at}/disk/tuesday --repair"), 0, "tuesday in disk is intact");
+    let said = run(api, &format!("verify {at}/disk/tuesday --repair"), 0, "tuesday is intact");
 
     assert!(!said.contains("monday"), "{said}");
     assert_eq!(fs::read_to_string(folder.join("disk/monday/file")).unwrap(), "edited");
-    run(api, &format!("verify {at}/work"), 1, "monday in disk is damaged");
+    run(api, &format!("verify {at}/work"), 1, "monday is damaged");
     let said = run(api, &format!("protect {at}/work --to {at}/disk/safe"), 0, "1 copy");
     assert!(!said.contains("except"), "{said}");
 }

@@ -22,7 +22,7 @@ fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
     let price = "--price-per-thousand-restores 1500";
     run(api, &format!("storage create prices --cluster a --uri s3://other {at_old} --no-check {price}"), 0, "");
     let plan = run(api, "sync d --to new --dry-run", 0, "Archived:   2 to restore (10 B): 3");
-    assert!(plan.contains("1 added") && plan.contains("lifecycle rules of s3://old"), "{plan}");
+    assert!(plan.contains("Would add 1 file") && plan.contains("lifecycle rules of s3://old"), "{plan}");
 
     run(api, "sync d --to new --restore-archived --storage-class STANDARD_IA --name thaw", 0, "");
     until_waiting(api, "thaw", 2);
@@ -32,13 +32,13 @@ fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
     up.run();
     until_waiting(&up.api, "thaw", 1);
     old.finish_restore("old", "frozen");
-    run(&up.api, "op wait thaw", 0, "Complete");
+    run(&up.api, "op wait thaw", 0, "2 added, 1 unchanged");
     for key in ["cold", "frozen", "warm"] {
         assert_eq!(new.get_object("new", &format!("d/{key}")).unwrap(), key);
         assert_eq!(new.storage_class("new", &format!("d/{key}")).unwrap(), "STANDARD_IA");
     }
     old.put_object("old", "late", b"late");
-    run(&up.api, "sync d --to new --storage-class GLACIER --wait", 0, "1 added");
+    run(&up.api, "sync d --to new --storage-class GLACIER --wait", 0, "verified 1 file");
     assert_eq!(new.storage_class("new", "d/late").unwrap(), "GLACIER");
     old.put_object("old", "late", b"later");
     run(

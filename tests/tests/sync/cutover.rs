@@ -133,7 +133,7 @@ fn reading_the_source_carries_over_changed_tags() {
     let keys = format!("--secret-option access_key_id={access_key} --secret-option secret_access_key={secret_key}");
     run(api, &format!("dataset create d --mount s3://old --option endpoint={endpoint} {keys} --wait"), 0, "");
     api.s3_storage("cloud", "a", "new", &minio);
-    run(api, "sync d --to cloud --wait", 0, "2 added");
+    run(api, "sync d --to cloud --wait", 0, "verified 2 file");
     minio.set_tag("old", "tagged", "retention", "forever");
     run(api, "cutover d --to cloud --read-source", 0, "are equal");
     assert!(minio.tags("new", "d/tagged").contains("forever"));

@@ -41,7 +41,7 @@ fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     fs::create_dir_all(source.join("part")).unwrap();
     (0..8).for_each(|n| fs::write(source.join(format!("part/{n}")), contents(n, 0)).unwrap());
     api.path_dataset("d", &source);
-    run(api, "sync d --to cold --wait", 0, "8 added");
+    run(api, "sync d --to cold --wait", 0, "verified 8 file");
     run(api, "dataset tag d v1", 0, "cold");
     let before = used();
 

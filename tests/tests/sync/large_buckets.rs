@@ -93,7 +93,7 @@ fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     let new = MemoryS3::start();
     old.generate("old", 52_000, key, b"1");
     name_ends(api, &old, &new);
-    run(api, "sync d --to new --path / --wait", 0, "52000 added, 50.8 KiB transferred");
+    run(api, "sync d --to new --path / --wait", 0, "verified 52,000 files (50.8 KiB)");
     let plan = run(api, "cutover d --to new --dry-run", 0, "must stop for about");
     assert!(plan.contains("Room:"), "{plan}");
 
@@ -112,6 +112,6 @@ fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     assert_eq!(status["reason"], "SourceChanging", "{status}");
 
     is_writing.store(false, Ordering::SeqCst);
-    run(api, "cutover d --to new", 0, &format!("({} files", 52_000 + written.len()));
+    run(api, "cutover d --to new", 0, &format!("Compared 52,{:03} files", written.len()));
     assert!(written.iter().all(|key| new.get_object("new", key).is_some()));
 }

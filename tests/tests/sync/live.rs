@@ -112,7 +112,7 @@ fn objects_of_another_tool_are_taken_over_and_served() {
     fs::write(source.join("large"), &large).unwrap();
     minio.put_object("data", "train/large", &large);
     api.s3_storage("cloud", "a", "data/train", &minio);
-    run(api, "sync d --to cloud --path / --wait", 0, "11 found equal, 0 B transferred");
+    run(api, "sync d --to cloud --path / --wait", 0, ": 11 found equal.");
     run(api, "verify d", 0, "is intact");
 
     let retired = up.folder().join("retired");

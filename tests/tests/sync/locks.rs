@@ -37,7 +37,7 @@ fn locks_and_classes_are_kept_once_the_copy_is_verified() {
 
     let plan = run(api, "sync d --to locked --dry-run", 0, "the object locks of s3://old/d");
     assert!(plan.contains("the storage classes of the objects"), "{plan}");
-    assert!(!run(api, "sync d --to locked --keep-locks --dry-run", 0, "5 added").contains("--keep-locks"));
+    assert!(!run(api, "sync d --to locked --keep-locks --dry-run", 0, "Would add 5 files").contains("--keep-locks"));
     run(api, "sync d --to folder --keep-locks --wait", 1, "is not in an S3 store");
     run(api, "sync d --to plain --keep-locks --wait", 1, "its bucket has no Object Lock");
     assert_eq!(new.keys("plain"), [""; 0]);
@@ -47,7 +47,7 @@ fn locks_and_classes_are_kept_once_the_copy_is_verified() {
     old.put_with(&long, &[], b"long");
     let copy = "sync d --to locked --path a-prefix-that-makes-a-long-key-too-long --keep-locks --wait";
     let copied = |name: &str| format!("locked/a-prefix-that-makes-a-long-key-too-long/{name}");
-    run(api, copy, 1, "5 added");
+    run(api, copy, 1, "verified 5 files");
     assert_eq!(shown(&new, &copied("audit log")), [""; 4]);
 
     old.delete(&long);

@@ -28,7 +28,7 @@ fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
     let source = volume(&up);
     let copy = up.folder().join("disk/d");
     let root = || api.get("dataset", "d").unwrap()["status"]["root"].clone();
-    run(api, "sync d --to disk --wait", 0, "6 added");
+    run(api, "sync d --to disk --wait", 0, "verified 6 file");
     let before = root();
 
     let editor = Api { kubeconfig: up.folder().join("editor") };
@@ -43,7 +43,7 @@ fn an_administrators_sync_keeps_owners_and_the_version_keeps_its_root() {
         assert_same(&source, &copy);
     }
     shell_in(&source, "chown -h 7:8 ann/diary ann/link ann/empty");
-    run(api, "sync d --to disk --keep-owners --wait", 0, " 0 B transferred");
+    run(api, "sync d --to disk --keep-owners --wait", 0, "Synced without copying");
     assert_same(&source, &copy);
     assert_eq!(root(), before);
 
@@ -62,12 +62,12 @@ fn owners_pass_through_a_bucket_and_missing_ones_fail_the_sync() {
     let minio = Minio::start();
     minio.create_bucket("data");
     api.s3_storage("cloud", "a", "data", &minio);
-    run(api, "sync d --to cloud --wait", 0, "6 added");
+    run(api, "sync d --to cloud --wait", 0, "verified 6 file");
     api.s3_dataset("back", "data/d", &minio);
     run(api, "sync back --to disk --keep-owners --wait", 1, "has no owners");
 
     run(api, "sync d --to cloud --keep-owners --wait", 0, "6 unchanged");
-    run(api, "sync back --to disk --keep-owners --wait", 0, "6 added");
+    run(api, "sync back --to disk --keep-owners --wait", 0, "verified 6 file");
     assert_same(&source, &up.folder().join("disk/back"));
 
     let away = up.folder().join("away");

@@ -104,7 +104,7 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
     assert_eq!(old.keys("lake").len(), 4);
 
     api.s3_storage_at("new", "a", "lake", &new, &line.endpoint);
-    run(api, "sync d --to new --path data --wait", 0, "4 added");
+    run(api, "sync d --to new --path data --wait", 0, "verified 4 file");
     api.until_described("d");
     line.take_requests();
     run(api, "sync d --to new --wait", 0, "4 unchanged");
@@ -245,7 +245,7 @@ fn folder_stays_with_its_machine_and_its_file_system() {
     api.path_dataset("d", &disk.join("set"));
     api.path_storage("st", "b", &federation.folder().join("st"));
     api.path_storage("near", "a", &federation.folder().join("near"));
-    run(api, "sync d --to near --wait", 0, "1 added");
+    run(api, "sync d --to near --wait", 0, "verified 1 file");
     run(api, "sync d --to st --wait", 1, "nothing shows that this machine has the same one");
     assert!(!mirror.exists());
 
@@ -255,7 +255,7 @@ fn folder_stays_with_its_machine_and_its_file_system() {
     run(api, "dataset rescan d", 1, "the folder is in cluster a, which does not exist");
     assert_eq!(read(&federation.folder().join("near/d/0")), "a");
     run(api, "dataset set-source d --cluster b --wait", 0, "4 files");
-    run(api, "sync d --to st --wait", 0, "4 added");
+    run(api, "sync d --to st --wait", 0, "verified 4 file");
 }
 
 // Promise: ownership/take-over

@@ -46,8 +46,8 @@ fn copies_lie_where_the_command_says_and_refusals_change_nothing() {
 
     run(api, &format!("{to_bucket}/photos"), 0, "1 copy of version 1");
     follow_advice(api, &refusal);
-    run(api, &to_old, 0, "configured");
-    run(api, &to_old, 0, "unchanged");
+    run(api, &format!("{to_old} -v"), 0, "configured");
+    run(api, &format!("{to_old} -v"), 0, "unchanged");
     fs::write(folder.join("photos/1.jpg"), "edited").unwrap();
     until_file(&folder.join("disk/old/1.jpg"), "edited");
     assert_eq!(minio.get_object("backup", "photos/1.jpg"), b"mine");
@@ -75,7 +75,7 @@ fn a_path_is_not_mistaken_for_another_and_a_manifest_replaces_no_foreign_file() 
     run(api, "protect d --wait", 1, "`fluvial sync d --to one --path taken --wait`");
     assert_eq!(fs::read_to_string(one.join("taken/3")).unwrap(), "not ours");
     fs::remove_file(one.join("taken/3")).unwrap();
-    run(api, "protect d --wait", 0, "unchanged");
+    run(api, "protect d --wait -v", 0, "unchanged");
     assert_eq!(tree::difference(&source, &one.join("taken")), "");
 }
 
@@ -99,7 +99,8 @@ fn a_rule_takes_neither_a_registered_storage_nor_a_restored_copy() {
     assert!(!folder.join("public/d").exists());
     assert_eq!(fs::read_to_string(folder.join("two/rescue/0")).unwrap(), "file 0");
     follow_advice(api, &refusal);
-    run(api, "protect d --wait", 0, "in one, two");
+    let said = run(api, "protect d --wait", 0, "2 copies");
+    assert!(said.contains("/one/") && said.contains("/two/"), "{said}");
     run(api, "protect d --to one --to two --to public --wait", 0, "3 copies");
 }
 
@@ -111,11 +112,11 @@ fn options_that_are_not_given_stay_and_restore_points_go_only_on_request() {
     let api = &up.api;
     let source = small_dataset(api, up.folder());
     run(api, "protect d --keep 90d", 1, "a new rule needs a number of copies");
-    run(api, "protect d --copies 1 --keep 90d --interval 1s --wait", 0, "created");
+    run(api, "protect d --copies 1 --keep 90d --interval 1s --wait -v", 0, "created");
     fs::write(source.join("0"), "second").unwrap();
     let points = "select count(*) from versions where restore_point";
     until_rows(api, points, &["2"]);
-    run(api, "protect d --copies 2 --verify-every 1d --wait", 0, "configured");
+    run(api, "protect d --copies 2 --verify-every 1d --wait -v", 0, "configured");
     let settings = api.kubectl(&["get", "copyrule", "d", "-o", "jsonpath={.spec.keep} {.spec.interval}"]).unwrap();
     assert_eq!(settings.trim(), "90d 1s");
 
@@ -140,7 +141,7 @@ fn the_filter_of_a_protected_folder_stays() {
         fs::write(folder.join("work").join(name), name).unwrap();
     }
     let protect = format!("protect {0}/work --to {0}/disk/work", folder.display());
-    run(&up.api, &format!("{protect} --exclude key"), 0, "created");
+    run(&up.api, &format!("{protect} --exclude key"), 0, "Protected");
     run(&up.api, &format!("{protect} --keep 30d"), 0, "its rule keeps that filter");
     run(&up.api, &format!("{protect} --exclude text"), 1, "dataset set-source work");
     assert!(folder.join("disk/work/text").exists() && !folder.join("disk/work/key").exists());

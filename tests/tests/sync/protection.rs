@@ -54,7 +54,8 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     run(api, "dataset tag d v1", 0, "");
     fs::write(source.join("0"), "second").unwrap();
     run(api, "sync d --to one --wait", 0, "");
-    run(api, &format!("{rule} 2 --wait"), 0, "2 copies of version 2, in cheap, dear");
+    let said = run(api, &format!("{rule} 2 --wait"), 0, "2 copies of version 2");
+    assert!(said.contains("/cheap/") && said.contains("/dear/"), "{said}");
     let kept = "select storage from copies where kind = 'kept' and state = 'Ready' order by 1";
     assert_eq!(column(api, kept), ["cheap", "dear", "one"]);
     run(api, "delete storage cheap --remove-copies", 1, "rule d keeps its copy in cheap");
@@ -198,7 +199,7 @@ fn a_cloud_is_lost_with_its_agent_and_its_bucket() {
     until_rows(api, AT_RISK, &["disk", "gone"]);
     api.wait_until("datamigrate", "follower", "/status/problem/reason", |reason| reason == "AgentUnreachable");
 
-    run(api, "sync gone --to south --allow-stale --wait --timeout 30s", 0, "1 added");
+    run(api, "sync gone --to south --allow-stale --wait --timeout 30s", 0, "verified 1 file");
 
     run(api, "cutover safe --source-lost", 1, "its source can be listed");
     run(api, "cutover --source-lost --cluster east", 1, "run the command again with --yes");

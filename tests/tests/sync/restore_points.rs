@@ -86,7 +86,7 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
     assert!(plan.contains("11.locked (added since)") && !folder.join("one/d/0").exists(), "{plan}");
     run(api, &back, 0, "which is kept as a restore point");
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("one/d")), "");
-    run(api, "protect d --copies 2 --storage-selector= --wait", 0, "2 copies of version 2, in far, two");
+    run(api, "protect d --copies 2 --storage-selector= --wait", 0, "2 copies of version 2:\n  s3://far/d\n");
     assert_eq!(tree::difference(&folder.join("good"), &folder.join("two/d")), "");
     assert_eq!(minio.get_object("far", "d/9"), b"file 9");
 
@@ -162,7 +162,7 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     run(api, "dataset rescan d --wait", 0, "");
     run(api, "dataset tag d grown", 0, "cannot keep the bytes");
     fs::write(source.join("later"), "second").unwrap();
-    run(api, "sync d --to far --wait", 0, "2 added");
+    run(api, "sync d --to far --wait", 0, "verified 2 file");
     fs::write(source.join("added"), "replaced").unwrap();
     run(api, "dataset tag d@grown again", 0, "its bytes are kept in far");
     run(api, "sync d --to far --wait", 0, "1 changed");
@@ -301,7 +301,7 @@ fn a_mirror_is_kept_up_to_date_for_a_dataset_that_was_made_on_it() {
     run(api, &create, 0, "its source is a mirror of dataset d");
     fs::write(source.join("0"), "second").unwrap();
     run(api, "sync d --to one --wait", 0, "1 changed");
-    run(api, "sync second --to two --wait", 0, "10 added");
+    run(api, "sync second --to two --wait", 0, "verified 10 file");
     assert_eq!(tree::difference(&source, &folder.join("two/second")), "");
     run(api, "delete dataset d --remove-copies", 1, "overlaps the source of dataset second");
 }

@@ -16,10 +16,10 @@ fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {
     let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
     fs::create_dir_all(&mirror).unwrap();
     fs::write(mirror.join("1"), "their file").unwrap();
-    run(api, "sync d --to one --dry-run", 0, "1: replaces a file that Fluvial did not write");
+    run(api, "sync d --to one --dry-run", 0, "would replace 1 file that Fluvial did not write");
     run(api, "sync d --to one --to two --keep-foreign --wait", 1, "ForeignFiles: nothing was changed");
     assert_eq!(fs::read_dir(&mirror).unwrap().count(), 1);
-    run(api, "sync d --to one --name first --wait", 0, "1 replaced that Fluvial did not write");
+    run(api, "sync d --to one --name first --wait", 0, "replaced 1 file that Fluvial did not write");
     run(api, "op report first", 0, "1: replaced a file");
 
     (0..10).for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
@@ -55,7 +55,7 @@ fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {
     let small = Tmpfs::mount(&up.folder().join("small"), "size=1m");
     api.path_storage("small", "a", &small.0);
     fs::write(source.join("monday"), tree::bytes(1, 600_000)).unwrap();
-    run(api, "sync d --to small --wait", 0, "11 added");
+    run(api, "sync d --to small --wait", 0, "verified 11 file");
     run(api, "dataset tag d v1", 0, "small");
     fs::remove_file(source.join("monday")).unwrap();
     fs::write(source.join("tuesday"), tree::bytes(2, 600_001)).unwrap();

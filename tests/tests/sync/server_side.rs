@@ -58,7 +58,7 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
     let (api, minio) = (&store.up.api, &store.minio);
     run(api, "sync d --to one --dry-run", 0, "with --server-side, it copies up to 2.0 MiB by itself");
     run(api, "sync d --to one --server-side --dry-run", 0, "2.0 MiB copied inside the store, and 0 B through");
-    run(api, "sync d --to one --server-side --wait", 0, "3 added, 2.0 MiB copied inside the store, 0 B transferred");
+    run(api, "sync d --to one --server-side --wait", 0, "3 files (2.0 MiB, 2.0 MiB copied inside the store)");
     assert_eq!(minio.get_object("one", "d/large-1"), tree::bytes(1, LARGE));
     assert_all_copies_have_version(api, 1, false);
     run(api, "dataset tag d v1", 0, "one");
@@ -80,7 +80,7 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
     run(api, "dataset cat d:small", 0, "the second");
 
     api.path_storage("disk", "a", &store.up.folder().join("disk"));
-    run(api, "sync d@v1 --to disk --wait", 0, "3 added");
+    run(api, "sync d@v1 --to disk --wait", 0, "verified 3 file");
     assert_eq!(fs::read(store.up.folder().join("disk/d/large-0")).unwrap(), tree::bytes(0, LARGE));
 }
 
@@ -90,18 +90,18 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
 fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_damage_without_them() {
     let store = Store::start();
     let (api, minio) = (&store.up.api, &store.minio);
-    run(api, "sync d --to one --server-side --wait", 0, "3 added");
+    run(api, "sync d --to one --server-side --wait", 0, "verified 3 file");
     minio.put_object("one", "d/small", b"FIRST");
     run(api, "verify d", 1, "small");
     run(api, "verify d --repair", 0, "");
     assert_eq!(minio.get_object("one", "d/small"), b"first");
 
     api.path_storage("disk", "a", &store.up.folder().join("disk"));
-    run(api, "sync d --to disk --wait", 0, "3 added");
+    run(api, "sync d --to disk --wait", 0, "verified 3 file");
     assert_all_copies_have_version(api, 1, true);
     store.line.take_traffic();
     run(api, "sync d --to one --server-side --wait", 0, "up to date");
-    run(api, "sync d --to two --server-side --wait", 0, "3 added");
+    run(api, "sync d --to two --server-side --wait", 0, "verified 3 file");
     store.assert_no_large_file_has_crossed();
     assert_all_copies_have_version(api, 1, true);
     run(api, "verify d", 0, "");

@@ -61,7 +61,7 @@ fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
     assert!(wire * 3 < saved, "{wire} on the wire, {saved} saved");
     assert_eq!(new.get_object("new", "text/7.csv"), old.get_object("old", "text/7.csv"));
 
-    run(api, "sync noise --to new --through near --name whole --wait", 0, "1 added");
+    run(api, "sync noise --to new --through near --name whole --wait", 0, "verified 1 file");
     assert!(matches!(wire_and_saved(api, "whole"), [wire, 0] if wire >= LARGE as u64));
     let mut changed = tree::bytes(1, LARGE);
     changed[LARGE / 2..][..LARGE / 100].fill(7);
@@ -97,7 +97,7 @@ fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
     api.wait_until("datamigrate", "paused", "/status/phase", |phase| phase == "Paused");
     is_open.store(true, Ordering::Relaxed);
     run(api, "op resume paused", 0, "");
-    run(api, "op wait paused", 0, "20.0 MiB transferred");
+    run(api, "op wait paused", 0, "(20.0 MiB, ");
     let [wire, saved] = wire_and_saved(api, "paused");
     assert!(wire < SIZE && saved == 0, "{wire} on the wire, {saved} saved");
 }

@@ -17,7 +17,7 @@ fn a_tag_is_kept_once_a_copy_has_its_version_and_is_named_if_none_can() {
     let source = small_dataset(api, up.folder());
     fs::write(source.join("3"), "the second").unwrap();
     run(api, "dataset tag d unsynced", 0, "cannot keep the bytes");
-    run(api, "sync d --to one --wait", 0, "10 added");
+    run(api, "sync d --to one --wait", 0, "verified 10 file");
     fs::write(source.join("3"), "third").unwrap();
     run(api, "sync d --to one --wait", 0, "1 changed");
     assert_eq!(run(api, "dataset cat d@unsynced:3", 0, ""), "the second");
@@ -36,7 +36,7 @@ fn a_diff_shows_a_renamed_file_as_one_change_unless_it_is_told_not_to() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
     let source = small_dataset(api, up.folder());
-    run(api, "sync d --to one --wait", 0, "10 added");
+    run(api, "sync d --to one --wait", 0, "verified 10 file");
     fs::rename(source.join("1"), source.join("moved")).unwrap();
     run(api, "sync d --to one --wait", 0, "1 renamed");
     assert_eq!(run(api, "dataset diff d@1 d@2", 0, ""), "R 1 -> moved\n");
@@ -51,7 +51,7 @@ fn verify_ignores_modes_and_times_and_a_sync_repairs_a_damaged_copy() {
     let api = &up.api;
     small_dataset(api, up.folder());
     let copy = up.folder().join("one/d");
-    run(api, "sync d --to one --wait", 0, "10 added");
+    run(api, "sync d --to one --wait", 0, "verified 10 file");
     fs::set_permissions(copy.join("0"), fs::Permissions::from_mode(0o700)).unwrap();
     fs::File::open(copy.join("0")).unwrap().set_modified(UNIX_EPOCH).unwrap();
     run(api, "verify d", 0, "is intact");

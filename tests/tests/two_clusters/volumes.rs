@@ -46,9 +46,9 @@ pub fn a_claim_moves_to_b_with_its_owners(fleet: &Fleet) {
     run(&fleet.team, sync, 1, "fluvial.io/keep-owners=true");
 
     fleet.follow_page(GUIDE, "Allow the sync");
-    run(&fleet.team, &format!("{sync} --dry-run"), 0, "6 added");
+    run(&fleet.team, &format!("{sync} --dry-run"), 0, "Would add 6 files");
     assert!(!target.join("ann").exists());
-    run(&fleet.team, sync, 0, "also has entries that the source lacks");
+    run(&fleet.team, sync, 0, "--delete-foreign removes");
     shell_in(&source, "mv bob/large ann; rm ann/medium; echo more >> ann/diary; chown 7:8 bob/locked");
     fleet.follow_page(GUIDE, "Sync");
     assert_same(&source, &target);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use fluvial_model::kinds::DataMigrateStatus;
 use fluvial_tests::federation::Api;
 use serde_json::{Value, json};
 
@@ -62,12 +63,15 @@ pub fn begin(api: &Api, dataset: &str, target: &str, mut spec: Value) -> String 
     name
 }
 
-/// Waits for the end of a sync, and returns its status.
+/// Waits for the end of a sync, and returns its status. `expected` is in its counts, its message or its notes.
 #[track_caller]
 pub fn ends(api: &Api, name: &str, phase: &str, expected: &str) -> Value {
     api.ended(name);
     let status = api.get("datamigrate", name).unwrap()["status"].clone();
-    assert!(status["phase"] == phase && status["message"].as_str().unwrap().contains(expected), "{status}");
+    let typed: DataMigrateStatus = serde_json::from_value(status.clone()).unwrap();
+    let counts = typed.changes.map(|changes| changes.counts()).unwrap_or_default();
+    let result = format!("{counts}: {}", typed.operation.full_message());
+    assert!(status["phase"] == phase && result.contains(expected), "{status}");
     status
 }
 

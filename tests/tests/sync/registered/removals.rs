@@ -128,7 +128,7 @@ fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
     symlink(&api.kubeconfig, source.join("kubeconfig")).unwrap();
     fs::write(source.join(OsStr::from_bytes(b"odd\xff")), "odd").unwrap();
     fs::write(source.join("new"), "new").unwrap();
-    syncs(api, "d", "disk:copy", json!({ "maxDelete": 1 }), "2 left out");
+    syncs(api, "d", "disk:copy", json!({ "maxDelete": 1 }), "except for 2 entries");
     assert_eq!(fs::read_link(copy.join("link")).unwrap(), outside);
     assert_eq!(fs::read_link(copy.join("kubeconfig")).unwrap(), api.kubeconfig);
     assert_eq!(fs::read(copy.join("pipe")).unwrap(), b"pipe");
@@ -137,7 +137,7 @@ fn unsupported_entries_are_left_out_and_their_earlier_files_stay() {
         symlink(target, source.join(name)).unwrap();
     }
     register(api, "d", &source, json!({ "followLinks": true }));
-    syncs(api, "d", "disk:copy", json!({}), "6 left out");
+    syncs(api, "d", "disk:copy", json!({}), "except for 6 entries");
     assert_eq!(names(&copy), "a kubeconfig link/b link/c new pipe");
 }
 

@@ -65,7 +65,7 @@ fn another_source_inherits_a_copy_only_with_consent() {
     [&old.api, &new.api].iter().for_each(|api| api.path_storage("disk", "a", &disk));
     register(&old.api, "d", &folder(old.folder().join("source"), "a b c d"), json!({}));
     syncs(&old.api, "d", "disk:copy", json!({}), "4 added");
-    run(&old.api, "sync d --to disk --path named --wait", 0, "4 added");
+    run(&old.api, "sync d --to disk --path named --wait", 0, "verified 4 file");
     old.api.until_described("d");
 
     let api = &new.api;
