@@ -5,6 +5,7 @@
 #[path = "first_hour/manual.rs"]
 mod manual;
 mod support;
+mod transcripts;
 
 use std::fs::File;
 use std::path::Path;

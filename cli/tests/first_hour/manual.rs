@@ -1,4 +1,4 @@
-//! Runs the `sh` blocks of the README and the manual in one shell each, as a reader would paste them.
+//! Runs the `sh` blocks of the manual in one shell each, as a reader would paste them.
 //!
 //! Only port numbers are replaced. The reader's `~/.kube/config` points at a listener that must never be called.
 
@@ -104,16 +104,6 @@ fn run_with_buckets(script: String) {
     ];
     run(script, &variables);
     assert_eq!(minio.get_object("archive", "photos/cat.jpg"), b"cat");
-}
-
-#[test]
-fn the_readme_moves_a_dataset_caches_it_in_a_new_cluster_and_asks_the_catalog() {
-    let [moving, registering, asking]: [String; 3] = blocks("README.md").try_into().unwrap();
-    let checks = r#"
-        grep '"kind":"mirror","uri":"s3://archive/photos","state":"Ready"' answers
-        grep '"dataset":"photos","cluster":"gpus","cached_fraction":1' answers
-    "#;
-    run_with_buckets(format!("{moving}{registering}{{\n{asking}}} > answers\n{checks}"));
 }
 
 // Promise: inspections/nothing-stored
