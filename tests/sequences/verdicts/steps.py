@@ -230,7 +230,10 @@ class Protect(Options, Step):
         if not pair.rule:
             pair.counted_before_rule = pair.query(counted_at)
         result = pair.fleet.run("protect", *pair.ends(options), "--name=rule", *WAIT)
-        outcome = Outcome(result.ok, result.said)
+        # The rule may have deleted the operation that failed, but its error repeats the reason.
+        outcome = Outcome(
+            result.ok, result.said, "Incomplete" if not result.ok and ": Incomplete: " in result.said else ""
+        )
         if pair.fleet.run("get", "copyrule", "rule").ok:
             pair.rule = options
             self._add_account(pair, outcome)
