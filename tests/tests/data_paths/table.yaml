@@ -487,7 +487,7 @@ exempt:
     *.quota *.quotas *.quotaList *.levels.high *.levels.low *.resources *.podMetadata.labels *.podMetadata.annotations Secret.type
     DataMigrate.spec.storageClass
     option.user_project option.skip_unsupported option.metadata option.storage_class option.server_side_encryption option.enable_request_payer
-    option.enable_virtual_host_style option.force_path_style option.addressing_style option.ca_cert option.host_key option.acl
+    option.enable_virtual_host_style option.force_path_style option.addressing_style option.ca_cert option.host_key option.acl option.file_name
   It is looked up in the object's own namespace, or in its dataset: >-
     DataBackup.spec.dataset DatasetMount.spec.dataset *.spec.version DataProcess.spec.dataset.version Placement.spec.paths
     *.datasets.names *.datasets.selector.matchLabels *.datasets.selector.matchExpressions.key *.datasets.selector.matchExpressions.values
