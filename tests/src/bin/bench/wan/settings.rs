@@ -24,6 +24,9 @@ pub(super) struct Settings {
     /// Measure only Fluvial.
     #[arg(long)]
     pub(super) no_peers: bool,
+    /// In copies to and from buckets, the only peer is rclone with its checksums on.
+    #[arg(long, conflicts_with = "no_peers")]
+    pub(super) peer_checksums: bool,
     /// Where local sources and copies are. Journals and caches are in TMPDIR.
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     files: PathBuf,
