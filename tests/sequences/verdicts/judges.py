@@ -115,8 +115,11 @@ class Comparison:
         self.is_between_buckets = not (self.from_folder or self.to_folder)
         self._rules = selection.rules
         self.selected = self.select(self.source.keys() | self.target.keys())
-        if selection.selects_files and self.is_between_buckets and "--include=*/" not in selection.flags:
-            self.selected = {path for path in self.selected if not path.endswith("/")}
+        if selection.selects_files and "--include=*/" not in selection.flags:
+            # rsync needs that rule to enter directories. It does not select the objects whose keys end in a slash.
+            with_data = {path for path, entry in self.source.items() if path.endswith("/") and entry.body}
+            markers = {path for path in self.selected if path.endswith("/")} if self.is_between_buckets else with_data
+            self.selected -= markers
         if isinstance(source, Folder) and isinstance(target, Folder):
             found = set(self._by_rsync(source.root, target.root, selection.rules))
         else:
