@@ -43,6 +43,10 @@ fn a_job_is_told_of_its_memory_limit_ignored_resources_and_broken_links() {
     let limit = json!({ "memory": "64Mi" });
     let large = outcome(api, "large", "blobs", &limit, "dd if=/dev/zero of=/dev/null bs=256M count=1");
     assert!(large.starts_with("Failed") && large.contains("memory limit is 64"), "{large}");
+    // Each of these processes is smaller than the job's supervisor, which must not be the one that is killed.
+    let script = "for n in $(seq 60); do dd if=/dev/zero bs=2M count=1 | sleep 2 & done; wait; exit 1";
+    let many = outcome(api, "many", "blobs", &limit, script);
+    assert!(many.starts_with("Failed") && many.contains("memory limit is 64"), "{many}");
     let killed = outcome(api, "killed", "blobs", &limit, "kill -9 $$");
     assert_eq!(killed, "Failed: it was terminated by SIGKILL");
 

@@ -178,6 +178,7 @@ impl Processes {
         }
         if let Ok(orders) = JobSpec::of(work, None) {
             control_group::remove(Path::new(GROUPS), &group(&folder));
+            control_group::remove(Path::new(GROUPS), &supervise::supervisor_group(&folder));
             // The mount point of the job's home directory.
             let _ = fs::remove_dir(orders.own);
         }

@@ -31,7 +31,7 @@ use secrecy::SecretString;
 use super::job_spec::JobSpec;
 use super::log::trim;
 use super::{confine, file_view, links};
-use crate::machine::control_group;
+use crate::machine::control_group::{self, Limits};
 
 pub(super) const ORDERS: &str = "orders.json";
 pub(super) const ALIVE: &str = "alive";
@@ -92,6 +92,11 @@ impl Stop {
 /// The name of the control group of the job in this directory.
 pub(super) fn group(folder: &Path) -> String {
     format!("fluvial-process-{}", folder.file_name().unwrap_or_default().display())
+}
+
+/// The name of the control group of that job's supervisor.
+pub(super) fn supervisor_group(folder: &Path) -> String {
+    format!("{}-supervisor", group(folder))
 }
 
 /// Writes a file atomically and durably. Owner-only, because job specs may contain secrets.
@@ -285,9 +290,6 @@ fn enter(folder: &Path, orders: &JobSpec) -> io::Result<()> {
             confine::open_part(from).map_err(unusable)?;
         }
     }
-    if orders.limits != control_group::Limits::default() {
-        control_group::join(Path::new(GROUPS), &group(folder), std::process::id(), orders.limits)?;
-    }
     set_no_new_privs()?;
     Ok(())
 }
@@ -312,11 +314,13 @@ fn once(
     if let Some((user, group)) = orders.user {
         command.gid(group).uid(user);
     }
-    let started = if orders.hidden.is_empty() {
-        command.spawn().map(|child| (child, None))
-    } else {
-        confine::spawn(command, folder.join(OWN), orders.clone()).map(|(child, sandbox)| (child, Some(sandbox)))
-    };
+    let started = with_limits(folder, orders.limits, move || {
+        if orders.hidden.is_empty() {
+            command.spawn().map(|child| (child, None))
+        } else {
+            confine::spawn(command, folder.join(OWN), orders.clone()).map(|(child, sandbox)| (child, Some(sandbox)))
+        }
+    });
     let (mut child, sandbox) = match started {
         Ok(started) => started,
         Err(error) => {
@@ -346,6 +350,20 @@ fn once(
         sandbox.end();
     }
     Ok(ended)
+}
+
+/// Starts processes in the job's control group, which they inherit from this process. The supervisor then leaves it: at
+/// the memory limit the kernel kills the group's largest process, and the supervisor must live to record the result.
+fn with_limits<T>(folder: &Path, limits: Limits, spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    if limits == Limits::default() {
+        return spawn();
+    }
+    let join = |name: &str, limits| control_group::join(Path::new(GROUPS), name, std::process::id(), limits);
+    join(&group(folder), limits)?;
+    let spawned = spawn();
+    // The job runs already, and is better watched from inside its group than not at all.
+    let _ = join(&supervisor_group(folder), Limits::default());
+    spawned
 }
 
 fn signal(child: &Child, signal: Signal) {
