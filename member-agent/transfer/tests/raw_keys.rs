@@ -180,11 +180,27 @@ async fn a_key_that_has_left_both_buckets_is_not_missed_in_the_old_one() {
     let last = buckets.run(buckets.pass(Some(&first))).await;
 
     let job = Some((buckets.bench.journal(), buckets.pass(None).id));
-    let baseline = Baseline { root: last.root, copied_by: job.clone(), raw_keys: job };
+    let baseline = Baseline { root: last.root, copied_by: job.clone(), raw_keys: job, is_in_folder: false };
     let old = [at_root(buckets.old.clone())[0].open().unwrap()];
     let (changes, summary) = compare_sources(&old, Some(baseline), &buckets.bench.blocks()).await.unwrap();
 
     assert!(changes.is_empty(), "{:?}", buckets.reported(&summary, FileReason::Removed));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_typed_marker_that_was_not_copied_is_missed_unless_the_copy_is_a_folder() {
+    let buckets = Buckets::new();
+    buckets.put("old/logs/today", b"1");
+    let copied = buckets.run(buckets.pass(None)).await;
+    buckets.put_typed("old/logs", b"", "application/x-directory");
+
+    for (is_in_folder, left_out) in [(true, 0), (false, 1)] {
+        let job = Some((buckets.bench.journal(), buckets.pass(None).id));
+        let baseline = Baseline { root: copied.root, copied_by: job.clone(), raw_keys: job, is_in_folder };
+        let old = [at_root(buckets.old.clone())[0].open().unwrap()];
+        let (_, summary) = compare_sources(&old, Some(baseline), &buckets.bench.blocks()).await.unwrap();
+        assert_eq!(summary.left_out, left_out);
+    }
 }
 
 fn with_rules(job: CopyJob, rules: MirrorRules) -> CopyJob {
@@ -462,7 +478,12 @@ async fn comparisons_find_a_change_of_any_key() {
     let between = async || contents::compare(&open(&buckets.old), &open(&buckets.new), false, &blocks).await.unwrap();
     let since = async |trusts_journal: bool| {
         let raw_keys = Some((buckets.bench.journal(), buckets.pass(None).id));
-        let baseline = Baseline { root: first.root, copied_by: raw_keys.clone().filter(|_| trusts_journal), raw_keys };
+        let baseline = Baseline {
+            root: first.root,
+            copied_by: raw_keys.clone().filter(|_| trusts_journal),
+            raw_keys,
+            is_in_folder: false,
+        };
         compare_sources(&[open(&buckets.old)], Some(baseline), &blocks).await.unwrap()
     };
     let all = buckets.keys("old/").len() as u64;

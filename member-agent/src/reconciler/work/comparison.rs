@@ -25,8 +25,9 @@ impl CopyTasks {
         let (_, sources) = self.sources(work, secrets)?;
         let raw_keys = Some((self.journal.clone(), job));
         let copied_by = raw_keys.clone().filter(|_| !work.reads_source());
-        let baseline =
-            self.core.pulled(comparison.root.as_deref()).await?.map(|root| Baseline { root, copied_by, raw_keys });
+        let is_in_folder = !work.target.uri.is_object_store();
+        let root = self.core.pulled(comparison.root.as_deref()).await?;
+        let baseline = root.map(|root| Baseline { root, copied_by, raw_keys, is_in_folder });
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;

@@ -27,6 +27,8 @@ pub struct Baseline {
     /// The journal and the job that know which keys were copied besides the version, such as directory markers or
     /// `a//b`. Without them such keys are not compared.
     pub raw_keys: Option<(Journal, String)>,
+    /// Whether the copy has real directories, and so lacks nothing without their markers.
+    pub is_in_folder: bool,
 }
 
 /// Lists the sources, and counts and names the files that differ from the baseline. Without a baseline, all files count
@@ -51,6 +53,7 @@ pub async fn compare_sources(
         })
         .await;
     };
+    let is_in_folder = baseline.is_in_folder;
     let details: Vec<Detail> = mounts.iter().map(|mount| mount.backend.source_detail()).collect();
     let (listed, store, file) = (listing.clone(), blocks.clone(), scratch.path().join("unsure"));
     let (mut changes, unsure) = blocking(move || {
@@ -66,7 +69,9 @@ pub async fn compare_sources(
     })
     .await?;
 
-    listing.excuse_typed_markers(mounts).await?;
+    if is_in_folder {
+        listing.excuse_typed_markers(mounts).await?;
+    }
     let mut after = None;
     loop {
         let page = unsure.page(after.as_ref())?;
