@@ -11,8 +11,9 @@ use crate::reason::Reason;
 pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<(Reason, String)> {
     let result = report.result.as_deref()?;
     let files = match &report.version {
-        // A version lacks the keys that are no files, and the entries that are left out.
-        Some(version) => version.totals.files.max(result.account().source),
+        // A version lacks the keys that are no files. An entry that is left out does not count: it may be a directory
+        // that could not be entered, and so was never put to the filter.
+        Some(version) => version.totals.files.max(result.account().source.saturating_sub(result.account().left_out)),
         // An estimate for a few changed paths does not count the others.
         None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,
         None => result.changes.at_source(),
@@ -23,7 +24,10 @@ pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateRep
         && work.root.is_none()
         && matches!(work.task(), Task::Mirror { .. })
         && state.inputs.dataset?.spec.mounts.iter().any(has_given_patterns);
-    let message = "the filter selects none of the source's files; correct --include and --exclude, or if that is \
-                   intended, sync with --allow-empty";
-    (selects_nothing && !state.action.mirror().allow_empty).then(|| (Reason::SourceEmpty, message.to_owned()))
+    let copyable = if result.files.left_out > 0 { " that can be copied" } else { "" };
+    let message = format!(
+        "the filter selects none of the source's files{copyable}; correct --include and --exclude, or if that is \
+         intended, sync with --allow-empty"
+    );
+    (selects_nothing && !state.action.mirror().allow_empty).then_some((Reason::SourceEmpty, message))
 }
