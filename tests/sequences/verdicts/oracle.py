@@ -352,9 +352,11 @@ class Pass:
         extra += [path for path in files(self.now.target) if path in self.wanted and self._may_lack(path)]
         if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
             return True
+        # With `--include '*/'` a directory is made even if no file in it is selected.
+        has_blocked_directory = any(path.endswith("/") and self._may_lack(path) for path in self.wanted)
         causes = {
             "": options.selection.is_ambiguous or (self.command == "rule" and bool(self.pair.foreign)),
-            "Incomplete": bool(lacking) or any(not fits_a_folder(path) for path in self.wanted),
+            "Incomplete": bool(lacking) or has_blocked_directory or not all(map(fits_a_folder, self.wanted)),
             "LeftOut": bool(lacking) and not options.has("--allow-left-out"),
             "TooManyDeletions": len(extra) > (options.max_delete or 0) and not options.has("--no-delete"),
             "ForeignFiles": options.has("--keep-foreign") and bool(self.pair.foreign),
