@@ -69,7 +69,11 @@ async fn a_pass_names_its_changes_only_on_request_and_only_once() {
     let once = ["Added", "Changed", "Removed", "Renamed"].map(|reason| (reason.to_owned(), 1));
     assert_eq!(second.files.reasons, once.into());
     assert!(account(&second).is_equal());
-    assert!(pass(Some(&second), true).await.files.reasons.is_empty());
+    let third = pass(Some(&second), true).await;
+    assert!(third.files.reasons.is_empty());
+
+    write(&source, "same", b"same", 0o600, 1);
+    assert_eq!(pass(Some(&third), true).await.files.reasons, [("Changed".to_owned(), 1)].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]

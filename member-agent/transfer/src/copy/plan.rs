@@ -19,7 +19,7 @@ use crate::TransferError;
 use crate::backend::{Detail, Tag, raw_keys};
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::Scope;
-use crate::records::listing::{Listed, PAGE, Rows, tag_in};
+use crate::records::listing::{Listed, Listing, PAGE, Rows, tag_in};
 
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
@@ -181,6 +181,9 @@ impl Planner<'_> {
                 )?;
                 if is_directory {
                     retained.note_removal(path);
+                    if conflict.is_none() {
+                        self.name_if_empty(&shared.at_target, path, FileReason::Removed)?;
+                    }
                 } else {
                     self.changes.previous_files += 1;
                     let is_edited = foreign::owner(shared, &there, done.as_ref())? == Owner::Other;
@@ -249,7 +252,12 @@ impl Planner<'_> {
                 Some(why) if !is_directory || !shared.listing.has_children(&row.path)? => {
                     shared.report(&row.path, FileReason::Refused, &why).map(|()| false)?
                 }
-                _ if is_directory => self.directory(&row, there, done)?,
+                _ if is_directory => {
+                    if there.is_none() && reported.is_none() {
+                        self.name_if_empty(&shared.listing, &row.path, FileReason::Added)?;
+                    }
+                    self.directory(&row, there, done)?
+                }
                 _ => self.file(&row, there, done, reported.is_some_and(FileReason::is_failure))?,
             };
             if is_step {
@@ -431,6 +439,25 @@ impl Planner<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Names an empty directory in the report of a sync's dry run. Other directories show in the rows of their files, and
+    /// between buckets a marker is counted and named as an object.
+    fn name_if_empty(
+        &self,
+        listing: &Listing,
+        directory: &RelativePath,
+        reason: FileReason,
+    ) -> Result<(), TransferError> {
+        let shared @ Shared { job, sources, target, .. } = self.shared;
+        let has_folder = || {
+            target.capabilities().has_directories()
+                || sources.iter().any(|mount| mount.backend.capabilities().has_directories())
+        };
+        if job.dry_run && job.mode.is_in_place() && has_folder() && !listing.has_children(directory)? {
+            shared.report(directory, reason, "an empty directory")?;
+        }
+        Ok(())
     }
 
     /// Counts a step, and names it in the report of a dry run.

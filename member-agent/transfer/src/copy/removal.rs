@@ -235,7 +235,7 @@ async fn remove_one(
         }
     } else {
         shared.tally().removed += 1;
-        shared.name_change(&path, FileReason::Removed)?;
+        shared.name_change(&path, FileReason::Removed, "")?;
     }
     Ok(Some(path))
 }

@@ -37,7 +37,7 @@ use tokio::sync::OnceCell;
 use super::job::Mode;
 use super::shared::{FileError, Shared, hash};
 use crate::TransferError;
-use crate::backend::{Attributes, Detail, Tag, Written, if_present, raw_keys};
+use crate::backend::{Attributes, Detail, Tag, Written, if_present, raw_keys, written_mode};
 use crate::flow::Step;
 use crate::kept::Method;
 use crate::records::journal::DoneFile;
@@ -338,6 +338,10 @@ impl Shared {
         if is_verified {
             self.meter.unchanged(file.size);
             self.report_dropped(row, attributes).await?;
+            match equal {
+                Some(_) => self.name_change(&row.path, FileReason::Changed, "only its metadata")?,
+                None => self.name_change(&row.path, FileReason::Renamed, &format!("from {}", from.path))?,
+            }
             let work =
                 Changes { changed: equal.is_some().into(), renamed: equal.is_none().into(), ..Changes::default() };
             self.done_by(work, row, Entry::File(*file), written.tag).await?;
@@ -414,11 +418,19 @@ impl Shared {
             there.tag.clone()
         } else {
             let kept = self.to_write(row, file, attributes, Some(there)).await?;
-            match self.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
+            let tag = match self.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
                 // The file is another user's, or has a hard link elsewhere, so it is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
+            };
+            // Only a folder's listing has modes.
+            if let (Entry::File(old), Detail::Full) = (&there.entry, self.target.verify_detail())
+                && old.mode != written_mode(kept.mode)
+            {
+                let message = format!("only its mode, from {:o} to {:o}", old.mode, written_mode(kept.mode));
+                self.name_change(&row.path, FileReason::Changed, &message)?;
             }
+            tag
         };
         self.meter.unchanged(file.size);
         self.done_by(compared(), row, Entry::File(*file), tag).await?;

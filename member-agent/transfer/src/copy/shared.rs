@@ -337,9 +337,14 @@ impl Shared {
         Ok(())
     }
 
-    /// Remembers a change for the report, if the job is to name them.
-    pub(super) fn name_change(&self, path: &RelativePath, reason: FileReason) -> Result<(), TransferError> {
-        if self.job.names_changes { self.listing.name_change(path, reason) } else { Ok(()) }
+    /// Remembers a change for the report, if the job is to name them. The first message for a change stays.
+    pub(super) fn name_change(
+        &self,
+        path: &RelativePath,
+        reason: FileReason,
+        message: &str,
+    ) -> Result<(), TransferError> {
+        if self.job.names_changes { self.listing.name_change(path, reason, message) } else { Ok(()) }
     }
 
     /// The record of a file, with the loss that the report has for it.
@@ -356,7 +361,7 @@ impl Shared {
         let kinds =
             [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
         if let Some((_, reason)) = kinds.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory()) {
-            self.name_change(&file.path, reason)?;
+            self.name_change(&file.path, reason, "")?;
         }
         let reported = self.listing.row_of(file.path.as_str())?;
         let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use fluvial_base::file_report::FileReason;
+use fluvial_base::file_report::{FileReason, Summary};
 use fluvial_base::transfer::Changes;
 use fluvial_kinds::display::{amount, human_duration};
 use fluvial_kinds::kinds::datamigrate::{
@@ -105,7 +105,7 @@ pub(super) async fn show(
             show_one(client, origin, name, request, &part).await?;
             output::say(&remarks(&part))?;
         } else if let Some(plan) = &target.plan {
-            output::say(&[vec![intent(plan, target.changes)], details(plan)].concat())?;
+            output::say(&[vec![intent(plan, target.changes, None)], details(plan)].concat())?;
         }
     }
     if shows_costs(plan) {
@@ -126,7 +126,7 @@ async fn show_one(
     // A first migration adds every file, so the added files are not listed one by one.
     let is_first =
         request.spec.mode.makes_new_copy() && status.changes.is_none_or(|changes| changes.previous_files == 0);
-    let mut lines = vec![intent(plan, status.changes)];
+    let mut lines = vec![intent(plan, status.changes, status.operation.report.as_ref())];
     if let Some(files) = &status.operation.report {
         let path = origin.path(name)?;
         let max_added = if output::is_verbose() { u64::MAX } else { NAMED_ADDITIONS * u64::from(!is_first) };
@@ -150,7 +150,7 @@ async fn show_one(
 }
 
 /// One sentence on what the pass would do.
-fn intent(plan: &MigratePlan, changes: Option<Changes>) -> Line {
+fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>) -> Line {
     let target = &plan.to_uri;
     let Some(changes) = changes else {
         let files = output::count(plan.files, "file", "files");
@@ -169,7 +169,10 @@ fn intent(plan: &MigratePlan, changes: Option<Changes>) -> Line {
     };
     let mut steps: Vec<String> = steps.into_iter().filter(|(_, files)| *files > 0).enumerate().map(step).collect();
     let Some(last) = steps.pop() else {
-        return Line::plain(format!("Would change nothing in {target}."));
+        // Directories are named in the report, but not counted as files.
+        let names_any = report.is_some_and(|it| it.count(FileReason::Added) + it.count(FileReason::Removed) > 0);
+        let what = if names_any { "only directories" } else { "nothing" };
+        return Line::plain(format!("Would change {what} in {target}."));
     };
     let steps = if steps.is_empty() { last } else { format!("{} and {last}", steps.join(", ")) };
     let size = if plan.bytes > 0 { format!(" ({})", output::bytes(plan.bytes)) } else { String::new() };
@@ -278,7 +281,11 @@ fn totals(plan: &MigratePlan) -> Vec<Line> {
     }
     if shows_costs(plan) {
         let costs = plan.cost.map_or_else(|| format!("unknown: {}", plan.unpriced.join("; ")), amount);
+        let may_save = !plan.through.is_empty() && plan.cost > Some(0.0);
         lines.push(Line::fact("Costs", &costs));
+        lines.extend(
+            may_save.then(|| Line::note("that is the most: the relay compresses, and sends only changed chunks")),
+        );
     }
     lines.extend(plan.idle_month.iter().flat_map(idle_month));
     lines

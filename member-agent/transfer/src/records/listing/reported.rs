@@ -11,7 +11,8 @@ use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
 /// Few passes name their changes, and the listings of earlier releases lack the table.
-const CREATE_NAMED: &str = "CREATE TABLE IF NOT EXISTS named (path TEXT NOT NULL, reason TEXT NOT NULL, PRIMARY KEY (path, reason)) WITHOUT ROWID";
+const CREATE_NAMED: &str = "CREATE TABLE IF NOT EXISTS named_changes
+    (path TEXT NOT NULL, reason TEXT NOT NULL, message TEXT NOT NULL, PRIMARY KEY (path, reason)) WITHOUT ROWID";
 
 impl Listing {
     /// Adds a row to the report.
@@ -152,11 +153,19 @@ impl Listing {
     }
 
     /// Remembers what was done to a file. This is kept apart from the report, whose rows decide how a pass goes on.
-    pub(crate) fn name_change(&self, path: &RelativePath, reason: FileReason) -> Result<(), TransferError> {
+    pub(crate) fn name_change(
+        &self,
+        path: &RelativePath,
+        reason: FileReason,
+        message: &str,
+    ) -> Result<(), TransferError> {
         self.with("write report", |connection| {
             connection.prepare_cached(CREATE_NAMED)?.execute([])?;
-            let values = [path.as_str(), &format!("{reason:?}")];
-            connection.prepare_cached("INSERT OR IGNORE INTO named VALUES (?1, ?2)")?.execute(values).map(drop)
+            let values = [path.as_str(), &format!("{reason:?}"), message];
+            connection
+                .prepare_cached("INSERT OR IGNORE INTO named_changes VALUES (?1, ?2, ?3)")?
+                .execute(values)
+                .map(drop)
         })
     }
 
@@ -164,11 +173,11 @@ impl Listing {
     /// forgets the changes.
     pub(crate) fn store_report_with_changes(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
         const ROWS: &str = "
-            SELECT * FROM reported UNION ALL SELECT path, reason, '' FROM named
+            SELECT * FROM reported UNION ALL SELECT * FROM named_changes AS named
             WHERE NOT EXISTS (SELECT 1 FROM reported WHERE path = named.path AND reason = named.reason) ORDER BY path";
         self.with("write report", |connection| connection.execute_batch(CREATE_NAMED))?;
         let summary = self.store_rows(ROWS, blocks)?;
-        self.with("write report", |connection| connection.execute_batch("DELETE FROM named"))?;
+        self.with("write report", |connection| connection.execute_batch("DELETE FROM named_changes"))?;
         Ok(summary)
     }
 
