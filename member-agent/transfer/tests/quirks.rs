@@ -96,9 +96,11 @@ async fn options_are_sent_or_rejected_with_a_hint() {
     let options = [("storage_class", "REDUCED_REDUNDANCY"), ("enable_request_payer", "true")];
     copy(with(&options, minio.location_at(proxy.port, "x")), bench.context()).await.unwrap();
     // This server has no KMS, so it must refuse rather than store plain text.
-    for (option, expected) in
-        [(("server_side_encryption", "aws:kms"), "KMS key"), (("regoin", "x"), "`regoin` is not known")]
-    {
+    for (option, expected) in [
+        (("server_side_encryption", "aws:kms"), "not set up to encrypt"),
+        (("server_side_encryption", "AES256"), "not set up to encrypt"),
+        (("regoin", "x"), "`regoin` is not known"),
+    ] {
         let refused = copy(with(&[option], minio.location("y")), bench.context()).await.unwrap_err();
         assert!(refused.to_string().contains(expected), "{refused}");
     }

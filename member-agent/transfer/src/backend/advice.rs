@@ -9,6 +9,8 @@ pub(super) const ARCHIVED: &str = "the object is archived; restore it in the sto
 pub(super) const CLOCK: &str = "the clocks of this machine and the store differ; synchronize them";
 pub(super) const KMS: &str =
     "check that the KMS key is enabled and that the credentials may use it (kms:Decrypt, kms:GenerateDataKey)";
+pub(super) const NO_ENCRYPTION: &str =
+    "the store is not set up to encrypt; leave out the option `server_side_encryption`, or ask its administrator";
 pub(super) const REGION: &str = "the bucket is in another region; correct the options `endpoint` and `region`";
 pub(super) const VIRTUAL_HOST: &str = "the store wants the bucket in the host name; give `endpoint` a host name, with `force_path_style=false` or `enable_virtual_host_style=true`";
 pub(super) const LOCKED: &str =
@@ -45,6 +47,7 @@ pub fn from_text(text: &str) -> &'static str {
         CUSTOMER_KEY,
         GATED,
         NETWORK_RULES,
+        NO_ENCRYPTION,
         NO_REPOSITORY,
         TOKEN_SCOPE,
         KMS,

@@ -47,6 +47,11 @@ impl ReportedCause {
         if self.count == 1 { "it" } else { "them" }
     }
 
+    /// A pattern cannot name the bytes that a report has escaped.
+    fn has_escaped_name(&self) -> bool {
+        self.message.starts_with("its name is not UTF-8")
+    }
+
     fn usual_remedy(&self, reason: FileReason) -> String {
         let them = self.pronoun();
         match reason {
@@ -54,6 +59,9 @@ impl ReportedCause {
             FileReason::Unreadable => format!("make {them} readable, or exclude {them}"),
             FileReason::Refused => format!("clear the cause, or exclude {them}"),
             FileReason::Changing => format!("try again when nothing writes to {them}"),
+            FileReason::Unsupported if self.has_escaped_name() => {
+                format!(r"rename {them}, or exclude {them} with * in place of each \xNN")
+            }
             FileReason::Unsupported => format!("exclude {them} to end this report"),
             _ => String::new(),
         }
@@ -105,9 +113,10 @@ impl Causes {
         all.truncate(KEPT);
         let mut advised = Vec::new();
         for (reason, cause) in &mut all {
-            if !advised.contains(reason) {
+            let kind = (*reason, cause.has_escaped_name());
+            if !advised.contains(&kind) {
                 cause.remedy = cause.usual_remedy(*reason);
-                advised.extend((!cause.remedy.is_empty()).then_some(*reason));
+                advised.extend((!cause.remedy.is_empty()).then_some(kind));
             }
         }
         all.into_iter().map(|(_, cause)| cause).collect()

@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::dialects::Dialect;
 use crate::TransferError;
 use crate::backend::advice::{
-    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, LOCKED, NETWORK_RULES, POLICY,
-    REGION, REPLACING, STORAGE_CLASS, USER_PROJECT, VIRTUAL_HOST,
+    ARCHIVED, ARCHIVED_CODE, ARCHIVED_TARGET, CLOCK, CUSTOM_DOMAIN, CUSTOMER_KEY, KMS, LOCKED, NETWORK_RULES,
+    NO_ENCRYPTION, POLICY, REGION, REPLACING, STORAGE_CLASS, USER_PROJECT, VIRTUAL_HOST,
 };
 use crate::backend::exchange::{Reply, element};
 
@@ -140,6 +140,8 @@ impl Failed<'_> {
             _ if has_s3_errors && says(&["request has expired", "not yet valid", "not valid yet"]) => {
                 self.refused(given, CLOCK)
             }
+            // MinIO needs a key server for AES256 too.
+            _ if has_s3_errors && says(&["kms is not configured"]) => self.refused(given, NO_ENCRYPTION),
             _ if has_s3_errors && is_about_kms => self.refused(given, KMS),
             _ if has_s3_errors && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
             (404, _) => TransferError::NotFound { op, backend, path },
