@@ -140,7 +140,7 @@ async fn carry_out(
     let mut answer = LocationAnswer {
         datasets: plan.resolved.datasets.iter().map(|dataset| dataset.metadata.name.clone()).collect(),
         storages: locations::storage_references(plan),
-        notes: plan.notes.clone(),
+        notes: plan.notes(),
         minor_notes: plan.minor_notes(),
         warnings: [&command.warnings[..], &plan.warnings].concat(),
         ..LocationAnswer::default()

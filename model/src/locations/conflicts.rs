@@ -155,6 +155,19 @@ fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Locatio
     })
 }
 
+/// The name of a rule whose source lies at, above or below a target.
+pub(super) fn rule_that_reads<'a>(inputs: &Inputs<'a>, target: &Location) -> Option<&'a str> {
+    let is_near =
+        |source: Stored<'_>| are_nested(&source.uri, &target.end.uri) && source.is_on_server_of(inputs, target);
+    // A source that contains its own copy leaves that out.
+    let is_own_source =
+        |dataset: &Dataset| source_location(inputs).and_then(|own| source_at(inputs, dataset, own)).is_some();
+    let datasets = inputs.known.datasets.values();
+    let mut readers =
+        datasets.filter(|dataset| Stored::source(inputs, dataset).is_some_and(is_near) && !is_own_source(dataset));
+    readers.find_map(|dataset| other_work::rule_of(inputs, dataset))
+}
+
 /// Refuses to write to a target while other work writes there, or copies from there into the command's source. In the
 /// second case each would take the other's unfinished copy for its source, and remove files.
 pub(super) fn check_other_work(

@@ -148,11 +148,19 @@ pub struct Handover {
 pub struct Plan {
     pub resolved: Resolved,
     pub handovers: Vec<Handover>,
-    pub notes: Vec<String>,
-    /// Those of the notes that name the server and the identity of a bucket, and those that name registered objects.
-    pub server_notes: Vec<String>,
-    pub registration_notes: Vec<String>,
+    pub(super) notes: Vec<(Topic, String)>,
     pub warnings: Vec<String>,
+}
+
+/// What a note is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Topic {
+    /// The server and the identity of a bucket.
+    Server,
+    /// An object that the command registers.
+    Registration,
+    /// What the command means for the user's data.
+    Effect,
 }
 
 /// Why a command cannot be carried out.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fluvial_kinds::locations::LocationRequest;
 
 use super::access::{Side, advice_on_sides};
-use super::context::{Inputs, Location, Plan, Refusal};
+use super::context::{Inputs, Location, Plan, Refusal, Topic};
 use super::other_work::{OtherWork, have_same_flags};
 use super::stored::server;
 use crate::uri::{Uri, redacted};
@@ -41,13 +41,23 @@ pub fn require_usable(request: &LocationRequest, location: &Location) -> Result<
 }
 
 impl Plan {
+    /// Adds a note, unless another target has given the same.
+    pub(super) fn note(&mut self, topic: Topic, text: String) {
+        if self.notes.iter().all(|(_, known)| *known != text) {
+            self.notes.push((topic, text));
+        }
+    }
+
+    #[must_use]
+    pub fn notes(&self) -> Vec<String> {
+        self.notes.iter().map(|(_, text)| text.clone()).collect()
+    }
+
     /// Names the server of a bucket, and who signs the requests.
     pub(super) fn note_server(&mut self, uri: &Uri, options: &BTreeMap<String, String>, identity: &str) {
         let address = address(uri, options);
         if uri.is_object_store() && !address.is_empty() {
-            let note = format!("{uri} is at {address}, with {identity}");
-            self.notes.push(note.clone());
-            self.server_notes.push(note);
+            self.note(Topic::Server, format!("{uri} is at {address}, with {identity}"));
         }
     }
 
@@ -92,20 +102,19 @@ impl Plan {
 
     pub(super) fn note_registered(&mut self, inputs: &Inputs<'_>, what: &str) {
         let verb = if inputs.request.dry_run { "would register" } else { "registered" };
-        let note = format!("{verb} {what}");
-        self.notes.push(note.clone());
-        self.registration_notes.push(note);
+        self.note(Topic::Registration, format!("{verb} {what}"));
     }
 
     /// The notes that a person needs only on request. The servers matter when a place is used for the first time.
     #[must_use]
     pub fn minor_notes(&self) -> Vec<String> {
-        let is_repeat = self.registration_notes.is_empty();
-        if is_repeat { &self.server_notes } else { &self.registration_notes }.clone()
+        let is_repeat = self.notes.iter().all(|(topic, _)| *topic != Topic::Registration);
+        let minor = if is_repeat { Topic::Server } else { Topic::Registration };
+        self.notes.iter().filter(|(topic, _)| *topic == minor).map(|(_, text)| text.clone()).collect()
     }
 
     pub(super) fn note_changed(&mut self, inputs: &Inputs<'_>, object: &str, what: &str) {
         let verb = if inputs.request.dry_run { "would give" } else { "gave" };
-        self.notes.push(format!("{verb} {object} the new {what}"));
+        self.note(Topic::Effect, format!("{verb} {object} the new {what}"));
     }
 }

@@ -82,14 +82,19 @@ pub(super) fn on_copy<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, home: &Home
     operations.into_iter().find(|operation| targets_of(inputs, operation).iter().any(is_copy)).map(OtherWork::Operation)
 }
 
-/// Whether any operation, rule, Placement or mount reads a dataset.
-pub(super) fn reads(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
+/// The name of a rule that selects a dataset.
+pub(super) fn rule_of<'a>(inputs: &Inputs<'a>, dataset: &Dataset) -> Option<&'a str> {
     let meta = &dataset.metadata;
     let mut rules = inputs.known.rules.iter().filter(|rule| rule.metadata.namespace == meta.namespace);
+    rules.find(|rule| rule.spec.datasets.includes(meta)).map(|rule| rule.metadata.name.as_str())
+}
+
+/// Whether any operation, rule, Placement or mount reads a dataset.
+pub(super) fn reads(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let mut kinds = dataset.status.iter().flat_map(|status| status.operation_ref.keys());
     !operations_of(inputs, dataset).is_empty()
-        || inputs.known.in_use.contains(&meta.name)
-        || rules.any(|rule| rule.spec.datasets.includes(meta))
+        || inputs.known.in_use.contains(&dataset.metadata.name)
+        || rule_of(inputs, dataset).is_some()
         || kinds.any(|kind| kind != "DataMigrate")
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fluvial_kinds::locations::{CONTINUES, LocationRequest, REGISTERED, UMASK};
 
 use super::access::{End, Side};
-use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal};
+use super::context::{Argument, Handover, Inputs, Known, Location, Plan, Refusal, Topic};
 use super::other_work::{self, OtherWork};
 use super::stored::{SKIP_UNSUPPORTED, Stored, mirror_at, mirror_of_file, source_at};
 use super::{conflicts, paths, source, target};
@@ -153,6 +153,13 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     let path = Uri::parse(&storage.spec.uri).ok().and_then(|root| paths::path_within(&root, uri)).unwrap_or_default();
     if let Some((owner, home)) = continued {
         add_handover(owner, home, &storage, plan);
+        let old = &owner.metadata.name;
+        let new = &dataset.metadata.name;
+        if old != new && !inputs.takes_over() {
+            let note =
+                format!("{uri} passes from dataset {old} to {new}, which has this command's source, filter and keys");
+            plan.note(Topic::Effect, note);
+        }
         for (sharer, copy) in conflicts::absorbed_copies(inputs, owner, location) {
             let from = sharer.metadata.name.clone();
             plan.handovers.push(Handover { from, copy: copy.id(), storage: copy.storage.clone(), is_absorbed: true });
@@ -161,14 +168,21 @@ fn add_copy(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Result
     } else {
         conflicts::check_overlaps(inputs, &dataset, &storage, location)?;
         if let Some(file) = inputs.sources[0].location().filter(|source| source.probed.is_file) {
-            plan.notes.push(match file.end.options.get(FILE_NAME_OPTION) {
+            let note = match file.end.options.get(FILE_NAME_OPTION) {
                 Some(name) => format!("the copy is the file {uri}/{name}; for a directory, end the target with /"),
                 None => format!("a single file keeps its name: its copy is {uri}/{}", paths::last_part(&file.end.uri)),
-            });
+            };
+            plan.note(Topic::Effect, note);
         }
         if inputs.sync.is_some_and(|spec| spec.version.is_empty()) && !inputs.only_adds() && !inputs.request.dry_run {
-            plan.notes.push("later syncs copy deletions too; `fluvial protect` keeps earlier versions".to_owned());
+            plan.note(
+                Topic::Effect,
+                "later syncs copy deletions too; `fluvial protect` keeps earlier versions".to_owned(),
+            );
         }
+    }
+    if let Some(rule) = conflicts::rule_that_reads(inputs, location).filter(|_| inputs.sync.is_some()) {
+        plan.note(Topic::Effect, format!("rule {rule} protects {uri}, so its copies get these changes too"));
     }
     plan.resolved.storages.push((storage, if path.is_empty() { "/".to_owned() } else { path }));
     Ok(())

@@ -8,6 +8,7 @@ use fluvial_kinds::locations::{REGISTERED, is_registered};
 
 use super::access::is_identity_option;
 use super::context::{Inputs, Location, Plan, PlannedSecret, Refusal};
+use super::notes::require_usable;
 use super::stored::{Stored, references};
 use super::{other_work, paths};
 use crate::kinds::core::SYSTEM_NAMESPACE;
@@ -137,9 +138,14 @@ pub(super) fn for_copy<'a>(
         return Ok(change(inputs, storage, &stored, location, plan));
     }
     if let Some(work) = work {
-        let differing =
-            if difference.behaviour.is_empty() { "keys".to_owned() } else { difference.behaviour.join(", ") };
-        let does = format!("writes to {} with other settings than this command ({differing})", end.uri);
+        // Keys that do not work are the likelier mistake, and so are named first.
+        require_usable(inputs.request, location)?;
+        let differing = if difference.behaviour.is_empty() {
+            "keys than this command".to_owned()
+        } else {
+            format!("settings than this command ({})", difference.behaviour.join(", "))
+        };
+        let does = format!("writes to {} with other {differing}", end.uri);
         let named = inputs.command(&format!("sync {} --to {} --wait", owner.metadata.name, home.storage));
         return Err(work.refuse(inputs, &does, &format!("to sync with its settings, run {named}")));
     }

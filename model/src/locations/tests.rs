@@ -74,7 +74,7 @@ fn run(known: &mut Known, command: &str) -> Result<String, String> {
     let (mut storage, path) = planned.resolved.storages[0].clone();
     let mut outcome = format!("{} {}/{path}", dataset.metadata.name, storage.metadata.name);
     for (word, holds) in [
-        (" changed", planned.notes.iter().any(|note| note.starts_with("gave"))),
+        (" changed", planned.notes().iter().any(|note| note.starts_with("gave"))),
         (" handed-over", !planned.handovers.is_empty()),
         (" reversed", sync.metadata.annotations.contains_key(CONTINUES)),
         (" running", running_twin(&inputs, &planned, &sync).is_some()),
@@ -187,6 +187,7 @@ fn a_command_gets_its_own_options_and_changes_no_other_work() {
 fn a_refusal_says_what_to_do() {
     for (commands, advice) in [
         ("/d/a s3://bin/a key=1; /d/a s3://bin/a key=wrong", "cannot be written"),
+        ("/d/a s3://bin/a key=1 follow; /d/a s3://bin/a session_token=t key=wrong", "cannot be written"),
         ("/d/a s3://bin/a; /d/b s3://bin/a", "add --take-over"),
         ("/d/a s3://bin/a tagged; /d/a s3://bin/b; /d/a s3://bin/a exclude=x", "keeps tagged versions"),
         ("/d/a s3://bin/a follow; s3://bin/a /d/a", "`fluvial op cancel follower`"),

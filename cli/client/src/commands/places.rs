@@ -184,11 +184,7 @@ pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationReq
     let answer: LocationAnswer = serde_json::from_value(answer)?;
     // A listing or a comparison changes nothing, and its errors name the server.
     let only_reads = request.list.is_some() || request.compare;
-    for (at, note) in answer.notes.iter().enumerate() {
-        // Several targets may have the same note.
-        if answer.notes[..at].contains(note) {
-            continue;
-        }
+    for note in &answer.notes {
         if output::is_verbose() || !(only_reads || answer.minor_notes.contains(note)) {
             eprintln!("note: {}", output::plain(&output::places::as_paths(note)));
         }
