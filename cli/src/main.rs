@@ -207,22 +207,20 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a command of the client, and looks after the local fleet if the command uses that.
+/// Runs a command of the client, and starts or watches the local fleet if the command uses that.
 async fn run_client(kubeconfig: Option<PathBuf>, command: fluvial_client::Command) -> anyhow::Result<()> {
     let leaves_work = command.leaves_work();
     let named = kubeconfig.clone();
     if command.starts_fleet() && kubeconfig.is_none() {
         on_demand::with_local_fleet(command.is_dry_run(), |kubeconfig| command.run(kubeconfig, self::command)).await?;
     } else {
-        let was_stopped = on_demand::is_stopped(named.clone());
-        let outcome = if command.is_interactive() {
-            command.run(kubeconfig, self::command).await
+        if on_demand::is_stopped(named.clone()) {
+            fluvial_client::client::explain_absence(on_demand::STOPPED);
+        }
+        if command.is_interactive() {
+            command.run(kubeconfig, self::command).await?;
         } else {
-            on_demand::while_fleet_runs(named.clone(), command.run(kubeconfig, self::command)).await
-        };
-        match outcome {
-            Err(error) if was_stopped && !error.is::<clap::Error>() => anyhow::bail!(on_demand::STOPPED),
-            outcome => outcome?,
+            on_demand::while_fleet_runs(named.clone(), command.run(kubeconfig, self::command)).await?;
         }
     }
     if leaves_work && on_demand::local_fleet(named).is_some() {

@@ -9,7 +9,7 @@ mod known_hubs;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -112,11 +112,22 @@ fn settings(named: Option<PathBuf>, home: Option<PathBuf>) -> Result<PathBuf> {
     }
 }
 
+/// Why the fleet cannot answer, if the program knows that before the command runs.
+static ABSENCE: OnceLock<&str> = OnceLock::new();
+
+/// Makes every later attempt to connect fail with this reason.
+pub fn explain_absence(why: &'static str) {
+    ABSENCE.get_or_init(|| why);
+}
+
 /// The path of the kubeconfig that [`connect`] would use.
 ///
 /// # Errors
 /// If there is none.
 pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
+    if let Some(why) = ABSENCE.get() {
+        bail!(*why);
+    }
     settings(named, std::env::var_os("HOME").map(PathBuf::from))
 }
 
