@@ -36,6 +36,11 @@ impl Namespace {
     }
 }
 
+/// What a suggested command needs at its end to reach a namespace: ` -n NAMESPACE`, or nothing for the usual one.
+pub(crate) fn namespace_flag(namespace: &str, usual: &str) -> String {
+    if namespace == usual { String::new() } else { format!(" -n {namespace}") }
+}
+
 /// Lets every command take `-n` and `-A`, so that a script or an alias can always pass them. As in kubectl, the two
 /// options have no effect on objects that have no namespace.
 #[must_use]

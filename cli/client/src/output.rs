@@ -17,7 +17,7 @@ use fluvial_kinds::meta::LAST_APPLIED;
 use fluvial_kinds::resource::{KindInfo, Resource};
 use serde_json::{Value, json};
 
-pub(crate) use self::lines::{Line, Tone, clauses, say, write};
+pub(crate) use self::lines::{Line, Tone, clauses, remarks_printed, say, write};
 pub use self::lines::{aside, error, styled};
 pub use self::table::table;
 pub(crate) use self::table::{full_table, narrow_table};

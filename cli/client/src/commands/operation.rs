@@ -248,16 +248,17 @@ async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited
     }
     let parts = parts.into_iter().collect::<Option<Vec<Value>>>().unwrap_or_default();
     let results = if parts.is_empty() { std::slice::from_ref(operation) } else { &parts };
-    let mut said: Vec<Line> = Vec::new();
-    for result in results {
+    let waited = waited.filter(|_| parts.is_empty());
+    let whole = Outcome::of(operation, client.default_namespace(), None)?;
+    let outcomes =
+        results.iter().map(|result| Ok(Outcome::of(result, client.default_namespace(), waited)?.within(&whole)));
+    let all_lines = outcome::of_targets(&outcomes.collect::<Result<Vec<_>>>()?, output::remarks_printed());
+    for (result, lines) in results.iter().zip(all_lines) {
         if output::is_verbose() && result["status"]["changes"].is_object() {
             let name = output::cell(&result["metadata"]["name"]);
             show_details(client, &path(info, &namespace, &name)?, result).await?;
         }
-        let waited = waited.filter(|_| parts.is_empty());
-        let lines = outcome::without_repeats(Outcome::of(result, client.default_namespace(), waited)?.lines(), &said);
         output::say(&lines)?;
-        said.extend(lines);
     }
     output::say(&dry_run_plan(&operation["status"]))
 }

@@ -14,11 +14,12 @@ use fluvial_kinds::kinds::{DataMigrate, DataMigrateStatus, OperationPhase, Opera
 use fluvial_kinds::resource::Resource as _;
 use serde_json::Value;
 
+use crate::args::namespace_flag;
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
-/// How many lines the result of a first sync may have, and that of a later one. Causes give way to keep to this.
-const FIRST_LINES: usize = 7;
+/// How many lines a first sync may print, and a later one. Causes give way to keep to this.
+const FIRST_LINES: usize = 10;
 const REPEAT_LINES: usize = 5;
 /// A longer message gets a line for each of its clauses.
 const MAX_MESSAGE: usize = 100;
@@ -53,8 +54,13 @@ impl Outcome {
         let times = status.operation.started_time.zip(status.operation.finished_time);
         let ran = times.and_then(|(start, end)| end.duration_since(start).try_into().ok());
         let [name, namespace] = ["name", "namespace"].map(|field| output::cell(&operation["metadata"][field]));
-        let name = if namespace == usual_namespace { name } else { format!("{name} -n {namespace}") };
+        let name = name + &namespace_flag(&namespace, usual_namespace);
         Ok(Self { work: work_of(operation), name, status, took: waited.or(ran) })
+    }
+
+    /// The same result, with advice that names the operation which this one is a part of.
+    pub(super) fn within(self, whole: &Self) -> Self {
+        Self { name: whole.name.clone(), ..self }
     }
 
     pub(crate) fn is_sync(&self) -> bool {
@@ -66,17 +72,14 @@ impl Outcome {
     }
 
     /// The lines of the result. If the operation has failed, its message is left to the command's error.
-    pub(crate) fn lines(&self) -> Vec<Line> {
-        let OperationStatus { notes, reason, .. } = &self.status.operation;
-        let mut lines = if self.is_sync() { self.sync_lines() } else { self.other_lines() };
-        let mut notes: Vec<Line> = notes.iter().map(|note| Line::note(note)).collect();
-        if *reason == Reason::Following {
-            notes.push(Line::plain(format!("Following the source until: fluvial op cancel {}", self.name)));
-        }
+    /// `others` is the number of lines that the command prints beside these.
+    pub(crate) fn lines(&self, others: usize) -> Vec<Line> {
+        let mut lines = self.summary();
+        let notes = self.notes();
         let is_repeat = self.is_sync() && self.status.changes.is_some_and(|changes| changes.previous_files > 0);
         let limit = if is_repeat { REPEAT_LINES } else { FIRST_LINES };
         // One line is for the command that lists the entries, and one for an error.
-        let room = limit.saturating_sub(lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
+        let room = limit.saturating_sub(others + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
         let reports = self.reports();
         let (causes, is_whole) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
         if !causes.is_empty()
@@ -86,9 +89,41 @@ impl Outcome {
         }
         lines.extend(causes);
         lines.extend(notes);
-        let of_others = self.status.changes.filter(|_| self.status.account.is_some());
-        if !is_whole || of_others.is_some_and(|done| done.replaced_foreign + done.removed_foreign > 0) {
+        if !is_whole || self.has_touched_foreign() {
             lines.push(Line::new(Tone::Faint, format!("To list them: fluvial op report {}", self.name)));
+        }
+        lines
+    }
+
+    /// The lines of the result for a further target, whose causes have been given for an earlier one.
+    fn lines_without_causes(&self) -> Vec<Line> {
+        let mut lines = self.summary();
+        if let Some(verdict) = lines.last_mut() {
+            verdict.text = format!("{}, for the same causes.", verdict.text.trim_end_matches('.'));
+        }
+        [lines, self.notes()].concat()
+    }
+
+    fn has_causes_of(&self, earlier: &Self) -> bool {
+        let causes = |outcome: &Self| Vec::from_iter(outcome.reports().into_iter().flat_map(|it| it.causes.clone()));
+        self.is_success() && !causes(self).is_empty() && causes(self) == causes(earlier) && !self.has_touched_foreign()
+    }
+
+    fn has_touched_foreign(&self) -> bool {
+        let done = self.status.changes.filter(|_| self.status.account.is_some());
+        done.is_some_and(|done| done.replaced_foreign + done.removed_foreign > 0)
+    }
+
+    /// What was done, and the verdict.
+    fn summary(&self) -> Vec<Line> {
+        if self.is_sync() { self.sync_lines() } else { self.other_lines() }
+    }
+
+    fn notes(&self) -> Vec<Line> {
+        let OperationStatus { notes, reason, .. } = &self.status.operation;
+        let mut lines: Vec<Line> = notes.iter().map(|note| Line::note(note)).collect();
+        if *reason == Reason::Following {
+            lines.push(Line::plain(format!("Following the source until: fluvial op cancel {}", self.name)));
         }
         lines
     }
@@ -167,19 +202,19 @@ impl Outcome {
     }
 }
 
-/// The result for a further target. If its causes have all been `said` for an earlier one, it refers to those.
-pub(super) fn without_repeats(mut lines: Vec<Line>, said: &[Line]) -> Vec<Line> {
-    let is_cause = |line: &Line| line.text.starts_with("  ");
-    let Some(first) = lines.iter().position(is_cause) else { return lines };
-    if first > 0
-        && lines.iter().all(|line| !is_cause(line) || said.contains(line))
-        && lines[first - 1].text.ends_with(':')
-    {
-        lines[first - 1].text.pop();
-        lines[first - 1].text += ", for the same causes.";
-        lines.retain(|line| !is_cause(line) && line.tone != Tone::Faint);
-    }
-    lines
+/// The lines for each target of one command, which prints `others` lines beside them. Causes are not repeated.
+pub(super) fn of_targets(outcomes: &[Outcome], others: usize) -> Vec<Vec<Line>> {
+    let is_repeated = |at: usize| outcomes[..at].iter().any(|earlier| outcomes[at].has_causes_of(earlier));
+    let least = |outcome: &Outcome| outcome.summary().len() + outcome.notes().len();
+    let least_of_all: usize = outcomes.iter().map(least).sum();
+    let lines = |(at, outcome): (usize, &Outcome)| {
+        if is_repeated(at) {
+            outcome.lines_without_causes()
+        } else {
+            outcome.lines(others + least_of_all - least(outcome))
+        }
+    };
+    outcomes.iter().enumerate().map(lines).collect()
 }
 
 /// Which agent moves the bytes, and between which places.
@@ -253,25 +288,31 @@ mod tests {
 
     use super::*;
 
-    fn lines(status: Value) -> Vec<String> {
+    fn outcome(status: Value) -> Outcome {
         let metadata = json!({ "name": "op", "namespace": "team" });
         let sync = json!({ "kind": "DataMigrate", "metadata": metadata, "spec": { "mode": "sync" }, "status": status });
-        let outcome = Outcome::of(&sync, "default", Some(Duration::from_secs(3))).unwrap();
-        outcome.lines().into_iter().map(|line| line.text).collect()
+        Outcome::of(&sync, "default", Some(Duration::from_secs(3))).unwrap()
+    }
+
+    fn lines(status: Value) -> Vec<String> {
+        outcome(status).lines(0).into_iter().map(|line| line.text).collect()
+    }
+
+    /// The status of a repeat that has left out a hundred entries, for five causes.
+    fn repeat(target: &str, outcome: &str) -> Value {
+        let cause = |n| json!({ "reason": "Unsupported", "count": 20, "outcome": outcome, "example": format!("{n}") });
+        let report =
+            json!({ "leftOut": 100, "reasons": { "Unsupported": 100 }, "causes": Vec::from_iter((0..5).map(cause)) });
+        json!({
+            "phase": "Complete", "message": format!("{target} is up to date, except for 100 entries"), "report": report,
+            "changes": { "unchanged": 4822, "previousFiles": 4822 },
+        })
     }
 
     #[test]
     fn a_repeat_has_five_lines_however_many_causes_there_are() {
-        let cause =
-            |n| json!({ "reason": "Unsupported", "count": 20, "outcome": "left out", "example": format!("{n}") });
-        let report =
-            json!({ "leftOut": 100, "reasons": { "Unsupported": 100 }, "causes": Vec::from_iter((0..5).map(cause)) });
-        let status = json!({
-            "phase": "Complete", "message": "s3://b is up to date, except for 100 entries", "report": report,
-            "changes": { "unchanged": 4822, "previousFiles": 4822 },
-        });
         assert_eq!(
-            lines(status),
+            lines(repeat("s3://b", "left out")),
             [
                 "Found 4,822 unchanged files: s3://b is up to date, except for 100 entries:",
                 "  20 left out, such as \"0\"",
@@ -283,14 +324,13 @@ mod tests {
     }
 
     #[test]
-    fn a_second_target_refers_to_the_causes_of_the_first() {
-        let result = |target, cause| {
-            vec![Line::plain(format!("{target} is up to date, except for 2 entries:")), Line::plain(cause)]
-        };
-        let first = result("a", "  2 left out");
-        let same = [Line::plain("b is up to date, except for 2 entries, for the same causes.")];
-        assert_eq!(without_repeats(result("b", "  2 left out"), &first), same);
-        assert_eq!(without_repeats(result("b", "  2 failed"), &first), result("b", "  2 failed"));
+    fn a_second_target_refers_to_the_causes_of_the_first_and_shares_its_lines() {
+        let same = of_targets(&[outcome(repeat("a", "left out")), outcome(repeat("b", "left out"))], 1);
+        assert_eq!(same.concat().len(), REPEAT_LINES - 1);
+        let verdict = "Found 4,822 unchanged files: b is up to date, except for 100 entries, for the same causes.";
+        assert_eq!(Vec::from_iter(same[1].iter().map(|line| &line.text)), [verdict]);
+        let other = of_targets(&[outcome(repeat("a", "left out")), outcome(repeat("b", "failed"))], 0);
+        assert!(other[1][1].text.starts_with("  20 failed"), "{other:?}");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, IsTerminal, Write as _, stderr, stdout};
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, Result};
 use clap::builder::StyledStr;
@@ -14,6 +15,9 @@ use super::verbosity::is_quiet;
 
 /// The words that begin a line on standard error, each with its colour.
 const LABELS: [(&str, Tone); 3] = [("error:", Tone::Bad), ("warning:", Tone::Warning), ("note:", Tone::Faint)];
+
+/// How many notes and warnings this command has printed to standard error.
+static REMARKS: AtomicUsize = AtomicUsize::new(0);
 
 /// What kind of news a line is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,8 +142,14 @@ pub fn styled(text: &StyledStr) -> Result<()> {
 /// Prints a warning, a note or a reason for waiting to standard error, unless the command is to be quiet.
 pub fn aside(text: &str) {
     if !is_quiet() {
+        REMARKS.fetch_add(LABELS.iter().any(|(label, _)| text.starts_with(label)).into(), Ordering::Relaxed);
         to_standard_error(text);
     }
+}
+
+/// How many notes and warnings [`aside`] has printed. They leave less room for a result.
+pub(crate) fn remarks_printed() -> usize {
+    REMARKS.load(Ordering::Relaxed)
 }
 
 /// Prints why the command has failed. In a pipe or a file, the error stays on one line.

@@ -41,7 +41,8 @@ fn replace_path(text: &str, uri: &str, short: &str) -> String {
     let mut parts = text.split(uri);
     let mut replaced = parts.next().unwrap_or_default().to_owned();
     for rest in parts {
-        let is_whole = rest.is_empty() || rest.starts_with(['/', ' ', ',', ';', ':', ')', '"', '`', '\n']);
+        // A full stop at the very end closes a sentence.
+        let is_whole = matches!(rest, "" | ".") || rest.starts_with(['/', ' ', ',', ';', ':', ')', '"', '`', '\n']);
         replaced.extend([if is_whole { short } else { uri }, rest]);
     }
     replaced
@@ -55,5 +56,6 @@ mod tests {
     fn only_whole_names_are_replaced() {
         let text = "file:///w/a is not file:///w/ab, file:///w/a.old or file:///w/a/b: file:///w/a";
         assert_eq!(replace_path(text, "file:///w/a", "./a"), "./a is not file:///w/ab, file:///w/a.old or ./a/b: ./a");
+        assert_eq!(replace_path("Nothing in file:///w/a.", "file:///w/a", "./a"), "Nothing in ./a.");
     }
 }

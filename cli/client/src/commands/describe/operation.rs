@@ -47,7 +47,7 @@ pub(super) fn summary(operation: &Value, usual_namespace: &str) -> Result<Vec<Li
         None => lines.push(Line::fact("Message", &status.message)),
     }
     if status.phase.is_final() || stored["passes"]["nextTime"].is_string() {
-        lines.extend(outcome.lines());
+        lines.extend(outcome.lines(0));
     }
     Ok(lines)
 }

@@ -4,6 +4,7 @@ use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetStatus, Home};
 use fluvial_kinds::uri::redacted;
 use kube::Client;
 
+use crate::args::namespace_flag;
 use crate::commands::copy_state::when;
 use crate::commands::outcome;
 use crate::objects;
@@ -15,7 +16,7 @@ const CAUSES: usize = 3;
 /// How many copies the rule keeps and, for a single dataset, where.
 pub(super) async fn lines(client: &Client, rule: &CopyRule) -> Vec<Line> {
     let namespace = &rule.metadata.namespace;
-    let flag = if namespace == client.default_namespace() { String::new() } else { format!(" -n {namespace}") };
+    let flag = namespace_flag(namespace, client.default_namespace());
     let datasets = rule.status.as_ref().map_or(0, |it| it.protected);
     let mut lines = match rule.spec.datasets.names.first().filter(|_| datasets == 1) {
         Some(name) if let Ok(Some(dataset)) = objects::get(client, namespace, name).await => {
