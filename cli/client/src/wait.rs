@@ -21,6 +21,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between two checks doubles from the first of these to the second, so that short waits end quickly.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
+/// How long a request that is under way may go on after a deadline.
+pub(crate) const GRACE: Duration = Duration::from_secs(10);
 
 /// An error that means that an object's settings are probably wrong, so that waiting longer will not help.
 #[derive(Debug, thiserror::Error)]
@@ -62,7 +64,10 @@ pub async fn until<T>(
     let mut wait = Wait { reason: WaitReason::new(), changes: None };
     let mut pause = FIRST_PAUSE;
     loop {
-        let reason = match check(&mut wait).await {
+        let Ok(checked) = tokio::time::timeout_at(deadline + GRACE, check(&mut wait)).await else {
+            return Ok(Err(TimedOut("the hub does not answer".to_owned())));
+        };
+        let reason = match checked {
             Ok(Check::Done(value)) => return Ok(Ok(value)),
             Ok(Check::Waiting(reason)) => reason,
             Err(error) => match error.downcast_ref::<Failure>() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_kinds::kinds::{DataMigrate, Operation as _, OperationPhase};
 use fluvial_kinds::locations::LocationRequest;
 use fluvial_kinds::resource::Resource as _;
@@ -13,9 +13,10 @@ use serde_json::json;
 
 use super::operation::{self, StartArgs};
 use super::{migrate, places};
+use crate::args::namespace_flag;
 use crate::client::{self, MERGE_PATCH};
 use crate::output::{self, Line};
-use crate::{objects, signals};
+use crate::{objects, signals, wait};
 
 /// How long an interrupted command still waits for the hub to name the sync, in order to cancel it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,17 +37,22 @@ pub(super) async fn run(
         return migrate::show_preview(client, &answer, start).await;
     }
     let signalled = signals::shutdown_signal()?.shared();
+    let unanswered = |why: &str| {
+        anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
+    };
     let answer = tokio::select! {
         answer = Box::pin(places::send(client, namespace, &request)) => answer?,
-        () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => {
-            bail!("interrupted before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
+        () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => return Err(unanswered("interrupted")),
+        () = tokio::time::sleep(start.timeout.unwrap_or(operation::DAY) + wait::GRACE) => {
+            return Err(unanswered("--timeout has passed"));
         }
     };
     let stored = answer.sync.context("the hub has created no sync")?;
     let name = objects::decode::<DataMigrate>(&stored)?.metadata.name;
     if answer.existed && sync.follows() {
         // The command promises that the copy is up to date when it ends, so it still makes one pass.
-        eprintln!("operation {name} follows this source already");
+        let flag = namespace_flag(namespace, client.default_namespace());
+        eprintln!("note: operation {name} follows this source already, until `fluvial op cancel {name}{flag}`");
         let mut once = Box::new(sync.clone());
         once.spec.follow = None;
         once.metadata.name.clear();
