@@ -86,6 +86,7 @@ pub fn add_verbs(mut root: Command) -> Command {
                 // `dataset delete` takes a name, and no manifest with objects of any kind.
                 let command = match verb {
                     "list" => command.display_order(0),
+                    "describe" => command.mut_arg("name", |name| name.required(true)),
                     "delete" => command
                         .mut_arg(KIND, |kind| kind.required_unless_present(Resettable::Reset))
                         .mut_arg("files", |files| files.hide(true))

@@ -2,6 +2,7 @@
 
 mod dataset;
 mod operation;
+mod subject;
 
 use std::path::PathBuf;
 
@@ -16,7 +17,7 @@ use serde_json::{Map, Value};
 use super::copy_state::when;
 use super::get::{self, ObjectFilter};
 use super::query;
-use crate::args::Namespace;
+use crate::args::{Namespace, namespace_flag};
 use crate::client::{self, JSON};
 use crate::kinds::{Kind, Kinds};
 use crate::objects;
@@ -27,9 +28,10 @@ const MAX_CACHES: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A kind: plural, singular or short name.
+    /// A kind: plural, singular or short name. Or, alone, an object's name, or a folder or URI that has been synced.
+    #[arg(value_name = "KIND|NAME|LOCATION")]
     kind: String,
-    name: String,
+    name: Option<String>,
     #[command(flatten)]
     namespace: Namespace,
     /// Print the whole object instead.
@@ -39,14 +41,19 @@ pub struct Arguments {
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
-    show(&client, &arguments.kind, arguments.namespace.of(&client), &arguments.name, arguments.output).await
+    let namespace = arguments.namespace.of(&client);
+    let (kind, name) = match arguments.name {
+        Some(name) => (arguments.kind, name),
+        None => subject::find(&client, namespace, &arguments.kind).await?,
+    };
+    show(&client, &kind, namespace, &name, arguments.output).await
 }
 
 /// Prints an object and its events.
 pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &str, form: output::Form) -> Result<()> {
     let kinds = Kinds::discover(client).await?;
     let kind = kinds.named(kind)?;
-    let flag = if namespace == client.default_namespace() { String::new() } else { format!(" -n {namespace}") };
+    let flag = namespace_flag(namespace, client.default_namespace());
     let mut object =
         match client::get(client, &client::with_query(&kind.one(namespace, name)?, [client::VISIBLE]), JSON).await {
             Err(failure) if failure.is_not_found() => {

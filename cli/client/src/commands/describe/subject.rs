@@ -1,0 +1,39 @@
+//! Finds the object that `fluvial describe` means if it is given no kind.
+
+use anyhow::{Result, bail};
+use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, OPERATIONS, Placement, Storage};
+use fluvial_kinds::locations::holders;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_kinds::uri::redacted;
+use kube::Client;
+
+use crate::client::{self, JSON};
+use crate::location::{self, is_location};
+use crate::objects;
+
+/// The kind and the name of the object that a name, `KIND/NAME` or a location stands for.
+pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result<(String, String)> {
+    if is_location(word) {
+        let datasets = objects::list::<Dataset>(client, namespace).await?;
+        let Some(holder) = holders(&datasets, &location::parse(word)?, &[]).into_iter().next() else {
+            bail!("{} lies in no source or copy that this fleet knows; `fluvial status` lists those", redacted(word));
+        };
+        return Ok((Dataset::INFO.plural.to_owned(), holder.dataset.to_owned()));
+    }
+    if let Some((kind, name)) = word.split_once('/') {
+        return Ok((kind.to_owned(), name.to_owned()));
+    }
+    // A rule or a Storage often has the name of its dataset, whose summary mentions them.
+    let likeliest: [&KindInfo; 5] = [&Dataset::INFO, &Storage::INFO, &Cluster::INFO, &CopyRule::INFO, &Placement::INFO];
+    for info in likeliest.into_iter().chain(OPERATIONS).filter(|info| info.name_rule.problem(word).is_none()) {
+        let path = client::with_query(&objects::path(info, namespace, Some(word)), [client::VISIBLE]);
+        match client::get(client, &path, JSON).await {
+            Ok(_) => return Ok((info.plural.to_owned(), word.to_owned())),
+            Err(failure) if matches!(failure.code(), Some(403 | 404)) => {}
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+    bail!(
+        "no dataset, Storage, cluster, rule, placement or operation is named {word:?}; for other objects, give the kind first"
+    )
+}
