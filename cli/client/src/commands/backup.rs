@@ -37,8 +37,8 @@ pub struct Backup {
 }
 
 /// The options of `restore` that are only for backups.
-const BACKUP_OPTIONS: [&str; 9] =
-    ["repository", "snapshot", "from", "directory", "paths", "parallelism", "dry_run", "schedule", "name"];
+const BACKUP_OPTIONS: [&str; 8] =
+    ["repository", "snapshot", "from", "directory", "paths", "parallelism", "schedule", "name"];
 
 #[derive(Debug, Args)]
 pub struct Restore {
@@ -76,7 +76,7 @@ pub struct Restore {
     /// Parallel streams; 16 if not given.
     #[arg(long)]
     parallelism: Option<u32>,
-    /// Only show which cluster would restore it, and where to.
+    /// Only show what would be restored, and where to.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -118,15 +118,21 @@ fn usage_error(message: &str) -> anyhow::Error {
 async fn restore_path(kubeconfig: Option<PathBuf>, arguments: &Restore) -> Result<()> {
     let Restore { repository, snapshot, from, directory, paths, parallelism, dry_run, schedule, start, .. } = arguments;
     let names_backup = [repository, snapshot, from, &start.name].iter().any(|option| option.is_some());
-    let shapes_restore =
-        directory.is_some() || !paths.is_empty() || parallelism.is_some() || *dry_run || schedule.is_set();
+    let shapes_restore = directory.is_some() || !paths.is_empty() || parallelism.is_some() || schedule.is_set();
     if names_backup || shapes_restore || start.output != output::Form::Table {
-        return Err(usage_error("a path takes only --at, --to and --force; to restore a backup, name its dataset"));
+        return Err(usage_error(
+            "a path takes only --at, --to, --force and --dry-run; to restore a backup, name its dataset",
+        ));
     }
     let client = client::connect(kubeconfig).await?;
     let to = arguments.to.as_deref().map(Path::new);
-    let request =
-        recover::Request { place: &arguments.dataset, at: arguments.at.as_deref(), to, force: arguments.force };
+    let request = recover::Request {
+        place: &arguments.dataset,
+        at: arguments.at.as_deref(),
+        to,
+        force: arguments.force,
+        dry_run: *dry_run,
+    };
     Box::pin(recover::run(&client, in_path("namespace", start.namespace.of(&client))?, request)).await
 }
 

@@ -28,6 +28,7 @@ pub(crate) struct Request<'a> {
     pub at: Option<&'a str>,
     pub to: Option<&'a Path>,
     pub force: bool,
+    pub dry_run: bool,
 }
 
 /// The datasets that have a place, and the place's real path if it is on this machine.
@@ -114,7 +115,7 @@ async fn restore(
     own: Option<&Path>,
     version: &Version,
 ) -> Result<()> {
-    let Request { place, to, force, .. } = *request;
+    let Request { place, to, force, dry_run, .. } = *request;
     let Version { number, time, .. } = *version;
     let real = own.unwrap_or(Path::new(place));
     let last = real.file_name().and_then(|name| name.to_str()).unwrap_or(history.name);
@@ -126,6 +127,14 @@ async fn restore(
         // A download goes inside a directory that exists.
         None => own.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
+    let is_in_place = own.is_some() && to.is_none() && !is_beside;
+    if dry_run {
+        let result = if is_in_place { "in place".to_owned() } else { format!("to {}", target.display()) };
+        return output::say(&[
+            Line::plain(format!("Would restore {place} as of {time:.0} (version {number}) {result}.")),
+            Line::plain("This was a dry run: nothing was changed."),
+        ]);
+    }
     let dataset = path(history.namespace, history.name)?;
     let download = copy::Version { dataset, number, file: history.file, name: last };
     let copied = Box::pin(copy::download(history.client, download, target, force)).await?;
@@ -133,7 +142,6 @@ async fn restore(
         0 => String::new(),
         files => format!("; {}, {}", output::count(files, "file", "files"), output::bytes(copied.bytes)),
     };
-    let is_in_place = own.is_some() && to.is_none() && !is_beside;
     let result = if is_in_place { String::new() } else { format!(" to {}", copied.target) };
     let mut lines =
         vec![Line::new(Tone::Good, format!("Restored {place} as of {time:.0} (version {number}{amount}){result}."))];
