@@ -281,7 +281,7 @@ class Compare(Step):
         pair = session.pair
         require(pair.has_started and not pair.is_followed and pair.target_entries)
         selection = FILTERS[self.filter]
-        flags = [*pair.access(), *selection.flags, *["--allow-left-out"] * self.allow_left_out]
+        flags = [*pair.access(), *selection.flags, *["--allow-left-out"] * self.allow_left_out, "--verbose"]
         result = pair.fleet.run("verify", pair.source.uri, pair.target.uri, *flags)
         now = Comparison(pair.source, pair.target, selection)
         differences = [one for one in now.differences if one.kind in ("missing", "contents", "extra")]

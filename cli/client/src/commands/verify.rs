@@ -17,13 +17,15 @@ use serde_json::json;
 
 use super::operation::{self, ScheduleArgs, StartArgs};
 use super::places::{self, AccessArgs, FilterArgs};
-use super::{migrate, report};
+use super::{migrate, outcome, report};
 use crate::kinds::in_path;
 use crate::location::is_location;
 use crate::output::{self, Line, Tone};
 use crate::{client, objects};
 
 const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
+/// With more entries that cannot be compared, a comparison gives their causes instead of their names.
+const NAMED_LEFT_OUT: u64 = 10;
 
 #[derive(Debug, Args)]
 // --schedule excludes --dry-run, which a verification does not have.
@@ -160,11 +162,18 @@ async fn compare(client: &Client, arguments: &Verify, target: &str) -> Result<()
     let answer = places::send_within(client, namespace, &request, start.timeout.unwrap_or(COMPARISON_TIMEOUT)).await?;
     let found = answer.comparison.context("the hub's response has no comparison")?;
     if start.output == output::Form::Table {
+        let grouped = found.report.unsupported().filter(|it| it.left_out > NAMED_LEFT_OUT && !output::is_verbose());
         if let Some(path) = &found.report_path {
-            report::print_lines(client, path, |_| true).await?;
+            let is_grouped =
+                |reason: &str| grouped.is_some() && FileReason::named(reason) == Some(FileReason::Unsupported);
+            report::print_lines(client, path, |reason| !is_grouped(reason)).await?;
         }
         let is_whole = found.account().lacking() == 0;
         output::say(&[Line::new(if is_whole { Tone::Good } else { Tone::Plain }, counts(&found))])?;
+        if let Some(grouped) = &grouped {
+            output::say(&outcome::causes(&[grouped], usize::MAX).0)?;
+            output::say(&[Line::new(Tone::Faint, "To list them, add -v.")])?;
+        }
     } else {
         output::value(
             &json!({ "equal": found.equal, "account": found.account(), "report": found.report }),
