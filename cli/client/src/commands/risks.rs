@@ -27,6 +27,20 @@ pub(super) struct Risk {
     pub sql: String,
 }
 
+impl Risk {
+    /// The query without the datasets whose rule is only copying a change, since the running sync is shown anyway.
+    pub(super) fn sql_for_people(&self) -> String {
+        const ORDINARY_PASS: &str = "exists (select 1 from operations o where o.namespace = d.namespace \
+            and o.dataset = d.name and o.mode = 'sync' and o.phase in ('Pending', 'Executing') and o.problem is null) \
+            and d.wanted_copies is not null and d.tags_at_risk = '[]' and not exists (select 1 from copies c \
+            where c.namespace = d.namespace and c.dataset = d.name and c.state not in ('Ready', 'Incomplete')) \
+            and not exists (select 1 from copy_rules r where r.namespace = d.namespace \
+            and r.reason not in ('Protected', 'Copying'))";
+        self.sql
+            .replace("datasets where at_risk = 1", &format!("datasets d where at_risk = 1 and not ({ORDINARY_PASS})"))
+    }
+}
+
 /// All kinds of risk, the gravest first.
 pub(super) fn lists() -> [Risk; 5] {
     let operations = |condition: &str| {

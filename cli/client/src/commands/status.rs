@@ -33,10 +33,20 @@ const COPIES: &str = "select c.namespace, c.dataset, \
     (select min(s.uri) from sources s where s.namespace = c.namespace and s.dataset = c.dataset) as source, \
     c.uri, c.state, c.current, c.verified_at, \
     (select min(a.is_equal) from copy_accounts a where a.namespace = c.namespace and a.dataset = c.dataset \
-      and a.uri = c.uri) as is_equal \
-    from (select namespace, dataset, uri, state, current, verified_at from copies where kind in ('home', 'mirror') \
+      and a.uri = c.uri) as is_equal, \
+    exists (select 1 from operations o where o.namespace = c.namespace and o.dataset = c.dataset and o.mode = 'sync' \
+      and o.target = c.storage and o.phase = 'Failed' and o.finished_at > c.verified_at) as has_failed_since \
+    from (select namespace, dataset, storage, uri, state, current, verified_at from copies where kind in ('home', 'mirror') \
       order by state = 'Ready', current, verified_at desc limit 11) c \
     order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri";
+
+/// What an operation is to a user, such as `sync` or `backup`.
+const WORK: &str = "case when mode in ('sync', 'verify', 'cutover') then mode else lower(substr(kind, 5)) end";
+/// Leaves out a failure `o` if the same work has failed again since.
+const LATEST_FAILURE: &str = "and not exists (select 1 from operations again where again.namespace = o.namespace \
+    and again.dataset = o.dataset and o.dataset != '' and again.kind = o.kind and again.mode is o.mode \
+    and again.target is o.target and again.phase = 'Failed' and again.finished_at > o.finished_at \
+    and o.kind != 'DataProcess')";
 
 /// The key in the JSON output, the title, and the query of each section.
 const SECTIONS: [(&str, &str, &str); 9] = [
@@ -154,6 +164,7 @@ async fn gather(
     let client = client::connect(kubeconfig.clone()).await?;
     let list = hub_list(&client).await?;
     let hubs = hubs(&list, &kubeconfig).await;
+    let is_for_people = arguments.output == output::Form::Table;
     let sees_hubs = !hubs.is_empty();
     let mut add =
         |key, title, rows, advice: &str| sections.push(Section { key, title, rows, advice: advice.to_owned() });
@@ -163,7 +174,7 @@ async fn gather(
     let others = if copies.len() > MAX_ROWS { "To list all: fluvial query 'select * from copies'" } else { "" };
     add("copies", "Copies", copies, others);
     for (key, title, sql) in SECTIONS {
-        let newer = match with_newer_columns(key, sql) {
+        let newer = match with_newer_columns(key, sql, is_for_people) {
             Some(sql) => risks::if_known(&client, &sql, CONSISTENCY).await?,
             None => None,
         };
@@ -188,7 +199,8 @@ async fn gather(
     add("approvals", "Clusters that wait for `fluvial cluster approve`", super::cluster::waiting(&client).await?, "");
     add("repositories", "Repositories that cannot be used", broken_repositories(&client).await?, "");
     for risk in risks::lists() {
-        let rows = risks::if_known(&client, &risk.sql, CONSISTENCY).await?.unwrap_or_default();
+        let sql = if is_for_people { risk.sql_for_people() } else { risk.sql.clone() };
+        let rows = risks::if_known(&client, &sql, CONSISTENCY).await?.unwrap_or_default();
         let all = if rows.len() > MAX_ROWS {
             format!("\nTo list all: fluvial query \"{}\"", risk.sql)
         } else {
@@ -200,10 +212,15 @@ async fn gather(
 }
 
 /// A better query for a section, which uses columns that older hubs lack; `None` if the section has only one query.
-fn with_newer_columns(key: &str, sql: &str) -> Option<String> {
+fn with_newer_columns(key: &str, sql: &str, is_for_people: bool) -> Option<String> {
+    let sql =
+        if is_for_people { sql.replace("name, kind,", &format!("name, {WORK} as kind,")) } else { sql.to_owned() };
+    let only_latest = if is_for_people { LATEST_FAILURE } else { "" };
     match key {
         "running" | "syncs" => Some(sql.replace("message as reason", "coalesce(problem, message) as reason")),
-        "failed" => Some(sql.replace("where phase = 'Failed'", &format!("o where {}", attention::UNRESOLVED_FAILURE))),
+        "failed" => Some(
+            sql.replace("where phase = 'Failed'", &format!("o where {} {only_latest}", attention::UNRESOLVED_FAILURE)),
+        ),
         _ => None,
     }
 }

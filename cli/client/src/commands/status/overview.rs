@@ -86,7 +86,9 @@ fn fleet(hubs: &[Value], clusters: &[Value]) -> Option<String> {
 
 /// A row of the section `copies` in a person's words.
 fn copy(row: &Value) -> Value {
-    let state = in_words(&output::cell(&row["state"]), row["current"] == 1, row["is_equal"] != 0);
+    // A pass that stops at the changes makes no version, so the copy still has the current one.
+    let is_outdated = row["is_equal"] == 0 && row["has_failed_since"] == 1;
+    let state = in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0);
     let synced = row["verified_at"].as_str().and_then(|time| time.parse().ok()).map(when);
     let source = if row["source"] == row["uri"] { json!("(the copy itself)") } else { row["source"].clone() };
     let (namespace, dataset, uri) = (&row["namespace"], &row["dataset"], &row["uri"]);
