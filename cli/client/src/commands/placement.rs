@@ -148,10 +148,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let (made, what) = match create(&client, &namespace, &arguments.name, spec.clone()).await {
         Ok(made) => (made, "created"),
         Err(error) => {
+            if !error.downcast_ref().is_some_and(client::Failure::is_already_exists) {
+                return Err(error);
+            }
             let existing = objects::get::<Placement>(&client, &namespace, &arguments.name).await.ok().flatten();
             let same = existing.filter(|it| it.spec == spec && it.metadata.deletion_timestamp.is_none());
-            let is_repeat = error.downcast_ref().is_some_and(client::Failure::is_already_exists);
-            (same.filter(|_| is_repeat).ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
+            (same.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
         }
     };
     let created = format!("placement.fluvial.io/{} {what}", made.metadata.name);
