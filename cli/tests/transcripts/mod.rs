@@ -37,7 +37,7 @@ macro_rules! sessions {
     )*};
 }
 
-sessions!(folder, buckets, protection, clusters, errors, help);
+sessions!(folder, mishaps, buckets, protection, clusters, errors, help);
 
 #[test]
 fn the_readme_shows_what_its_commands_print() {

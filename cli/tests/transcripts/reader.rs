@@ -28,7 +28,7 @@ const BY_CHANCE: [(&str, &str); 12] = [
     (r"(?m) \d+(s|m|m\d+s)$", " 1s"),
     (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "2027-01-04T12:00:00Z"),
     (r"127\.0\.0\.1:\d+", "127.0.0.1:12345"),
-    (r"\b(photos|trips|odd)-[a-z0-9]{5}\b", "$1-xxxxx"),
+    (r"\b(photos|trips|odd|work)-[a-z0-9]{5}(-[a-z0-9]{5})?\b", "$1-xxxxx"),
     (r#""pid":\d+"#, r#""pid":1234"#),
     (r"\b[0-9a-f]{12}\b", "0123456789ab"),
     (r"snapshot [0-9a-f]{8}\b", "snapshot 01234567"),
