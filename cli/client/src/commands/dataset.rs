@@ -199,7 +199,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Rename(arguments) => change::rename(&client::connect(kubeconfig).await?, arguments).await,
         Command::Report { name, namespace, output } => {
             let client = client::connect(kubeconfig).await?;
-            report::print(&client, &[path(namespace.of(&client), &name)?], output).await
+            report::print(&client, &[path(namespace.of(&client), &name)?.into()], output).await
         }
         Command::RemoveCopy { name, from, allow_loss, namespace, timeout } => {
             let client = client::connect(kubeconfig).await?;

@@ -167,7 +167,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 /// The API paths of the operations whose reports make up the report of `name`: the operation itself, the last run of a
 /// schedule, or the steps of a flow. Only migrations, backups and restores have reports; other kinds handle all files
 /// or fail.
-async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<String>> {
+async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<report::Reporter>> {
     let info = operation::find(client, namespace, name).await?;
     let mut object = client::get(client, &operation::path(info, namespace, name)?, JSON).await?;
     if !object["status"]["runs"].is_null() {
@@ -189,9 +189,23 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<S
     let path = |(kind, name)| {
         let info =
             [&DataMigrate::INFO, &DataBackup::INFO, &DataRestore::INFO].into_iter().find(|info| info.kind == kind)?;
-        Some(operation::path(info, namespace, name))
+        Some(operation::path(info, namespace, name).map(Into::into))
     };
-    started.chain([(info.kind, name)]).filter_map(path).collect()
+    let mut reporters = started.chain([(info.kind, name)]).filter_map(path).collect::<Result<Vec<_>>>()?;
+    // With several targets, each has an operation of its own. A follower deletes those after each pass.
+    let targets = object["status"]["targets"].as_array().into_iter().flatten();
+    for part in targets.filter_map(|target| target["operation"].as_str()) {
+        let path = operation::path(info, namespace, part)?;
+        match client::get(client, &path, JSON).await {
+            Ok(part) => {
+                let copy = part["status"]["plan"]["toUri"].as_str().map(str::to_owned);
+                reporters.push(report::Reporter { path, copy });
+            }
+            Err(failure) if failure.is_not_found() => eprintln!("warning: the report of the part {part} is deleted"),
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+    Ok(reporters)
 }
 
 /// Sets a boolean field in an operation's spec, and returns the operation's kind.

@@ -23,16 +23,35 @@ pub enum Form {
     Json,
 }
 
-/// Prints the reports of the objects at these API paths as a single list. The rows are streamed, not held in memory.
-pub(crate) async fn print(client: &Client, paths: &[String], form: Form) -> Result<()> {
+/// An object that has a report.
+pub(crate) struct Reporter {
+    /// Its API path.
+    pub path: String,
+    /// The copy that its rows are about, if the list has rows about several.
+    pub copy: Option<String>,
+}
+
+impl From<String> for Reporter {
+    fn from(path: String) -> Self {
+        Self { path, copy: None }
+    }
+}
+
+/// Prints the reports of some objects as a single list. The rows are streamed, not held in memory.
+pub(crate) async fn print(client: &Client, reporters: &[Reporter], form: Form) -> Result<()> {
     let mut rows = 0_u64;
     if form == Form::Csv {
         output::write(csv_line(COLUMNS)?.as_bytes())?;
     }
-    for path in paths {
+    for Reporter { path, copy } in reporters {
         print_rows(client, path, |row| {
             rows += 1;
+            let row = &mut row.clone();
+            if let Some(copy) = copy {
+                row["copy"] = copy.as_str().into();
+            }
             match form {
+                Form::Table if copy.is_some() => Ok(places::as_paths(&line(row))),
                 Form::Table => Ok(line(row)),
                 Form::Csv => csv_line(COLUMNS.map(|column| text(row, column))),
                 Form::Json => Ok(format!("{}\n  {row}", if rows == 1 { "[" } else { "," })),
@@ -59,21 +78,24 @@ pub(super) async fn print_lines(client: &Client, path: &str, is_shown: impl Fn(&
     }
 }
 
-/// Prints the changes in a report as `+ PATH`, `~ PATH`, `> PATH` and `- PATH`. Of the added files, only the first
-/// `max_added` are named. Prints nothing for a user who may not list files.
-pub(super) async fn print_changes(client: &Client, path: &str, max_added: u64) -> Result<()> {
+/// Prints the changes in a report as `+ PATH`, `~ PATH`, `> PATH` and `- PATH`. A file that must be compared
+/// gets a `?`. Of those and of the added files, only the first `limit` are named. Prints nothing for a user who may not
+/// list files.
+pub(super) async fn print_changes(client: &Client, path: &str, limit: u64) -> Result<()> {
     let mut added = 0;
+    let mut compared = 0;
     let show = |row: &Value| {
         let (sign, tone) = match FileReason::named(text(row, "reason")) {
             Some(FileReason::Added) => ('+', Tone::Good),
             Some(FileReason::Changed) => ('~', Tone::Warning),
             Some(FileReason::Renamed) => ('>', Tone::Plain),
             Some(FileReason::Removed) => ('-', Tone::Bad),
-            Some(FileReason::Compared) if output::is_verbose() => ('?', Tone::Faint),
+            Some(FileReason::Compared) => ('?', Tone::Faint),
             _ => return Ok(String::new()),
         };
         added += u64::from(sign == '+');
-        if sign != '+' || added <= max_added {
+        compared += u64::from(sign == '?');
+        if !(sign == '+' && added > limit || sign == '?' && compared > limit) {
             let remark = Some(text(row, "message")).filter(|it| !it.is_empty()).map(|it| format!(" ({it})"));
             output::say(&[Line::new(tone, format!("  {sign} {}{}", text(row, "path"), remark.unwrap_or_default()))])?;
         }
@@ -83,9 +105,13 @@ pub(super) async fn print_changes(client: &Client, path: &str, max_added: u64) -
         Err(error) if client::is_forbidden(&error) => return Ok(()),
         printed => printed?,
     }
-    let more = added.checked_sub(max_added).filter(|more| *more > 0 && max_added > 0);
-    let line = |more| Line::new(Tone::Good, format!("  + and {} more, which -v names", output::number(more)));
-    output::say(more.map(line).as_slice())
+    let cut = [('+', Tone::Good, added), ('?', Tone::Faint, compared)]
+        .into_iter()
+        .filter(|(.., all)| *all > limit && limit > 0);
+    let line = |(sign, tone, all): (char, Tone, u64)| {
+        Line::new(tone, format!("  {sign} and {} more, which -v names", output::number(all - limit)))
+    };
+    output::say(&Vec::from_iter(cut.map(line)))
 }
 
 /// All rows of a report.
