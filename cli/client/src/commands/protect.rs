@@ -31,6 +31,7 @@ use crate::kinds::in_path;
 use crate::location::is_location;
 use crate::objects;
 use crate::output::{self, Line};
+use crate::scans::scan_problem;
 use crate::wait::{self, Check, WaitReason, interruptible};
 
 /// The maximum number of datasets for which the command explains why the rule cannot be met.
@@ -178,11 +179,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let limit = arguments.timeout.unwrap_or(DAY);
     let waiting = Box::pin(async {
         let met = wait(client, &rule, limit).await?;
-        if arguments.has_locations() && outcome != "created" {
-            Box::pin(catch_up(client, met, limit)).await
-        } else {
-            Ok(met)
-        }
+        if arguments.has_locations() { Box::pin(catch_up(client, met, limit)).await } else { Ok(met) }
     });
     let met = tokio::select! {
         met = interruptible(&described, waiting) => met?,
@@ -346,6 +343,9 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
     let namespace = &rule.metadata.namespace.clone();
     for name in &rule.spec.datasets.names.clone() {
         super::dataset::scan_now(client, namespace, name).await?;
+        if let Some(why) = scan_problem(client, namespace, name).await {
+            bail!("rule \"{}\" stays in force, but its copies are of an earlier listing: {why}", rule.metadata.name);
+        }
         let mut listed = None;
         let left = || deadline.saturating_duration_since(tokio::time::Instant::now());
         let mut is_first = true;
@@ -395,7 +395,10 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
         for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
             lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));
         }
-        for (storage, why) in &only.reasons {
+        // A rule that names its Storages has no choice to explain about the others.
+        let named = &plan.spec.storages.names;
+        let is_candidate = |storage: &String| named.is_empty() || named.contains(storage) || output::is_verbose();
+        for (storage, why) in only.reasons.iter().filter(|(storage, _)| is_candidate(storage)) {
             let storage = if storage == "*" { "the other Storages" } else { storage };
             lines.push(output::plain(&format!("not chosen: {storage}: {why}")));
         }
