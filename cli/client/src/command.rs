@@ -152,6 +152,7 @@ impl Command {
         match self {
             Self::Sync(arguments) => arguments.is_dry_run(),
             Self::Protect(arguments) => arguments.is_dry_run(),
+            Self::Restore(arguments) => arguments.is_dry_run(),
             Self::Verify(arguments) => arguments.is_comparison(),
             Self::Ls(_) | Self::Dataset(dataset::Command::Ls(_)) => true,
             _ => false,

@@ -109,6 +109,10 @@ impl Restore {
     pub(crate) fn has_location(&self) -> bool {
         is_location(&self.dataset)
     }
+
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        self.dry_run
+    }
 }
 
 fn usage_error(message: &str) -> anyhow::Error {

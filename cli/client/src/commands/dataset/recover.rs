@@ -95,7 +95,7 @@ async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&P
             history.has(number).await?,
             "{place} is not in version {number} of {time:.0}; `fluvial dataset versions {name}:{file}` shows its history"
         );
-        return Ok(Some(named.version));
+        return if_kept(named, place).map(Some);
     }
     if let Some(present) = own.and_then(|own| own.symlink_metadata().ok()) {
         Box::pin(history.print(all)).await?;
@@ -106,7 +106,17 @@ async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&P
     }
     // A copy that is behind may be the only one that still has the file.
     let readable: Vec<VersionInfo> = all.into_iter().filter(|info| info.readable).collect();
-    Ok(Some(history.newest(&readable).await?.unwrap_or(newest).version))
+    if_kept(history.newest(&readable).await?.unwrap_or(newest), place).map(Some)
+}
+
+fn if_kept(VersionInfo { version, readable, .. }: VersionInfo, place: &str) -> Result<Version> {
+    ensure!(
+        readable,
+        "{place} is in version {}, which no copy keeps any more, so only a backup can have it; `fluvial protect` keeps \
+         earlier versions from now on",
+        version.number
+    );
+    Ok(version)
 }
 
 async fn restore(
