@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 pub(crate) use self::lines::{Line, Tone, clauses, remarks_printed, say, write};
 pub use self::lines::{aside, error, styled};
 pub use self::table::table;
-pub(crate) use self::table::{full_table, narrow_table};
+pub(crate) use self::table::{full_table, narrow_table, sentence};
 pub(crate) use self::verbosity::{is_quiet, is_verbose};
 
 /// The output format.

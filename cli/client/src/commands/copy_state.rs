@@ -3,12 +3,14 @@
 use fluvial_kinds::display::ago;
 use jiff::Timestamp;
 
+pub(super) const BEHIND: &str = "behind the source";
+
 /// `state` is the copy's state in the catalog. `is_exact` is false if its last pass ended with differences.
 pub(super) fn in_words(state: &str, is_current: bool, is_exact: bool) -> String {
     match (state, is_current, is_exact) {
         ("Ready", true, true) => "up to date".to_owned(),
         ("Ready", true, false) => "up to date, with exceptions".to_owned(),
-        ("Ready", false, _) => "behind the source".to_owned(),
+        ("Ready", false, _) => BEHIND.to_owned(),
         ("Removing", ..) => "being removed".to_owned(),
         (state, ..) => state.to_lowercase(),
     }

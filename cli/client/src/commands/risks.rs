@@ -62,7 +62,7 @@ pub(super) fn lists() -> [Risk; 5] {
             key: "risks",
             title: "Datasets at risk",
             noun: "dataset",
-            advice: "bring back what is lost, or make more copies with `fluvial protect`",
+            advice: "repair a damaged copy with `fluvial verify NAME --repair`, bring back what is lost, or make more copies with `fluvial protect`",
             sql: "select namespace, name, places, risk as reason from datasets where at_risk = 1 order by places, namespace, name"
                 .to_owned(),
         },
@@ -70,7 +70,7 @@ pub(super) fn lists() -> [Risk; 5] {
             key: "rules",
             title: "Copy rules that cannot be met",
             noun: "CopyRule",
-            advice: "add a Storage that it may use, or change the rule; `fluvial describe copyrule NAME` has the details",
+            advice: "follow the advice in the reason, or else change the rule or add a Storage that it may use",
             sql: "select namespace, name, datasets, protected, reason || ': ' || message as reason from copy_rules \
                   where reason not in ('Protected', 'Copying') order by namespace, name"
                 .to_owned(),

@@ -41,7 +41,8 @@ const COPIES: &str = "select c.namespace, c.dataset, \
     order by c.state = 'Ready', c.current, c.namespace, c.dataset, c.uri";
 
 /// What an operation is to a user, such as `sync` or `backup`.
-const WORK: &str = "case when mode in ('sync', 'verify', 'cutover') then mode else lower(substr(kind, 5)) end";
+const WORK: &str =
+    "case when kind = 'DataMigrate' and mode not in ('copy', 'move') then mode else lower(substr(kind, 5)) end";
 /// Leaves out a failure `o` if the same work has failed again since.
 const LATEST_FAILURE: &str = "and not exists (select 1 from operations again where again.namespace = o.namespace \
     and again.dataset = o.dataset and o.dataset != '' and again.kind = o.kind and again.mode is o.mode \
@@ -171,7 +172,11 @@ async fn gather(
     add("hubs", "Hubs", hubs, "");
     add("disks", "Hubs that are low on space", low_disks(&list), "");
     let copies = risks::if_known(&client, COPIES, CONSISTENCY).await?.unwrap_or_default();
-    let others = if copies.len() > MAX_ROWS { "To list all: fluvial query 'select * from copies'" } else { "" };
+    let others = if copies.len() > MAX_ROWS {
+        "To list all: `fluvial query 'select dataset, uri, state, current from copies'`"
+    } else {
+        ""
+    };
     add("copies", "Copies", copies, others);
     for (key, title, sql) in SECTIONS {
         let newer = match with_newer_columns(key, sql, is_for_people) {

@@ -1,6 +1,6 @@
 //! Tables that fit the terminal.
 //!
-//! Invariants: names and explanations are never cut; a column for which there is no room is named below the table; only
+//! Invariants: names, states and explanations are never cut; a column for which there is no room is named below the table; only
 //! [`narrow_table`] cuts anything in a pipe or a file.
 
 use comfy_table::{CellAlignment, Table, presets};
@@ -15,6 +15,8 @@ const MIN_COLUMN: usize = 10;
 const PIPE_WIDTH: usize = 120;
 /// A last column with one of these headings moves below its row if the table is too wide.
 const EXPLANATIONS: [&str; 4] = ["MESSAGE", "NOTE", "REASON", "WHY"];
+/// The columns that are never cut. A state may end in a reservation.
+const WHOLE: [&str; 2] = ["NAME", "STATE"];
 
 /// Rows under headings, fitted to the terminal if there is one. The columns in `right` are aligned right.
 pub fn table(headings: &[String], rows: Vec<Vec<String>>, right: &[usize]) -> String {
@@ -65,7 +67,8 @@ fn fitted(mut headings: Vec<String>, mut rows: Vec<Vec<String>>, right: &[usize]
     }
     let mut dropped = Vec::new();
     while total(&widths, NARROW_GAP) > limit {
-        let may_shrink = |index: &usize| *index > 0 && headings[*index] != "NAME" && widths[*index] > MIN_COLUMN;
+        let may_shrink =
+            |index: &usize| *index > 0 && !WHOLE.contains(&headings[*index].as_str()) && widths[*index] > MIN_COLUMN;
         match (0..widths.len()).filter(may_shrink).max_by_key(|index| widths[*index]) {
             Some(widest) => widths[widest] -= 1,
             None if widths.len() > 1 => {
@@ -101,6 +104,16 @@ fn cut(cell: &str, width: usize) -> String {
     let end = if is_place { width * 2 / 3 } else { 0 };
     let start = take(&mut cell.chars(), width - end - 1);
     start.into_iter().chain(['…']).chain(take(&mut cell.chars().rev(), end).into_iter().rev()).collect()
+}
+
+/// A sentence below a table, wrapped to the terminal if there is one.
+pub(crate) fn sentence(text: &str) -> String {
+    match terminal_size::terminal_size_of(std::io::stdout()) {
+        Some((width, _)) => {
+            Vec::from_iter(text.lines().map(|line| super::lines::wrap(line, width.0.into()))).join("\n")
+        }
+        None => text.to_owned(),
+    }
 }
 
 /// Wraps text between words into indented lines that fit the width `limit`.

@@ -1,7 +1,7 @@
 //! The summary of a dataset: where it comes from, whether its copies are current, what is wrong, and how to read it.
 
 use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
-use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home};
+use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home, HomeState};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
 
@@ -31,6 +31,7 @@ pub(super) fn summary(dataset: &Dataset, flag: &str) -> Vec<Line> {
         );
     }
     lines.extend(status.homes.iter().map(|home| copy(dataset, status, home)));
+    lines.extend(next_steps(dataset, status, flag));
     if status.homes.is_empty() {
         lines.push(Line::fact("Copies", &format!("none; `fluvial sync {name} --to TARGET` makes one")));
     }
@@ -60,12 +61,44 @@ fn copy(dataset: &Dataset, status: &DatasetStatus, home: &Home) -> Line {
     if dataset.has_source_in(home) {
         return Line::fact("Copy", &format!("{} has become the source", home.uri));
     }
-    let is_exact = home.account.as_ref().is_none_or(|account| account.counts.is_equal());
-    let is_current = status.has_current(home) && home.account.as_ref().is_none_or(|account| !account.is_outdated);
-    let state = in_words(home.state_name(), is_current, is_exact);
+    let is_current = is_current(status, home);
+    let state = in_words(home.state_name(), is_current, is_exact(home));
     let why = home.outage.as_ref().map(|outage| format!(": {}", outage.message)).unwrap_or_default();
     let line = Line::fact("Copy", &format!("{} is {state} (synced {}){why}", home.uri, when(home.verified_time)));
     Line { tone: if is_current { Tone::Good } else { Tone::Warning }, ..line }
+}
+
+fn is_current(status: &DatasetStatus, home: &Home) -> bool {
+    status.has_current(home) && home.account.as_ref().is_none_or(|account| !account.is_outdated)
+}
+
+fn is_exact(home: &Home) -> bool {
+    home.account.as_ref().is_none_or(|account| account.counts.is_equal())
+}
+
+/// What to do about the copies that are not plainly up to date.
+fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line> {
+    let name = &dataset.metadata.name;
+    let has_rule = status.protection.iter().flat_map(|it| &it.rules).any(|rule| !rule.rule.is_empty());
+    let step = |home: &Home| match home.state {
+        _ if dataset.has_source_in(home) || home.outage.is_some() => None,
+        HomeState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
+        HomeState::Ready | HomeState::Incomplete if home.mirror && !has_rule && !is_current(status, home) => {
+            Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
+        }
+        HomeState::Ready if !is_exact(home) => {
+            let sql = format!("select path, message from copy_entries where dataset = '{name}'");
+            Some(Line::fact("Exceptions", &format!("`fluvial query \"{sql}\"`")))
+        }
+        _ => None,
+    };
+    let mut lines = Vec::new();
+    for line in status.homes.iter().filter_map(step) {
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines
 }
 
 /// What needs attention, each thing once.

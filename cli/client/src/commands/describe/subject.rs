@@ -1,5 +1,7 @@
 //! Finds the object that `fluvial describe` means if it is given no kind.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail};
 use fluvial_kinds::kinds::{Cluster, CopyRule, Dataset, OPERATIONS, Placement, Storage};
 use fluvial_kinds::locations::holders;
@@ -15,9 +17,15 @@ use crate::objects;
 pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result<(String, String)> {
     if is_location(word) {
         let datasets = objects::list::<Dataset>(client, namespace).await?;
-        let Some(holder) = holders(&datasets, &location::parse(word)?, &[]).into_iter().next() else {
+        let holders = holders(&datasets, &location::parse(word)?, &[]);
+        let Some(holder) = holders.first() else {
             bail!("{} lies in no source or copy that this fleet knows; `fluvial status` lists those", redacted(word));
         };
+        let others: BTreeSet<&str> = holders.iter().map(|it| it.dataset).filter(|it| *it != holder.dataset).collect();
+        if !others.is_empty() {
+            let others = Vec::from_iter(others).join(", ");
+            eprintln!("note: other datasets have {} too, each with its own copies: {others}", redacted(word));
+        }
         return Ok((Dataset::INFO.plural.to_owned(), holder.dataset.to_owned()));
     }
     if let Some((kind, name)) = word.split_once('/') {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fluvial_kinds::display::human_duration;
 use serde_json::{Value, json};
 
-use crate::commands::copy_state::{in_words, when};
+use crate::commands::copy_state::{BEHIND, in_words, when};
 use crate::commands::risks::{LastSuccess, MAX_ROWS};
 use crate::output::{self, places};
 
@@ -53,7 +53,11 @@ pub(super) fn text(sections: &[Section], successes: &[LastSuccess]) -> String {
     if DATA.iter().all(|key| rows(key).is_empty()) && rows("unlisted").is_empty() {
         closing.push("There is no data yet. To make a first copy: fluvial sync ./FOLDER --to TARGET".to_owned());
     }
+    let is_behind = rows("copies").iter().any(|row| copy(row)["state"] == BEHIND);
     closing.extend(match (is_running, has_problems) {
+        (false, false) if is_behind => {
+            Some("Nothing is running. To update a copy that is behind, repeat its sync.".to_owned())
+        }
         (false, false) => Some("Nothing is running, and nothing needs attention.".to_owned()),
         (true, false) => Some("Nothing needs attention.".to_owned()),
         (_, true) => None,
@@ -88,9 +92,14 @@ fn fleet(hubs: &[Value], clusters: &[Value]) -> Option<String> {
 fn copy(row: &Value) -> Value {
     // A pass that stops at the changes makes no version, so the copy still has the current one.
     let is_outdated = row["is_equal"] == 0 && row["has_failed_since"] == 1;
-    let state = in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0);
+    let is_source = row["source"] == row["uri"];
+    let state = if is_source && row["state"] == "Ready" {
+        "is the source".to_owned()
+    } else {
+        in_words(&output::cell(&row["state"]), row["current"] == 1 && !is_outdated, row["is_equal"] != 0)
+    };
     let synced = row["verified_at"].as_str().and_then(|time| time.parse().ok()).map(when);
-    let source = if row["source"] == row["uri"] { json!("(the copy itself)") } else { row["source"].clone() };
+    let source = if is_source { json!("(the copy itself)") } else { row["source"].clone() };
     let (namespace, dataset, uri) = (&row["namespace"], &row["dataset"], &row["uri"]);
     json!({ "namespace": namespace, "dataset": dataset, "source": source, "copy": uri, "state": state, "last synced": synced })
 }
@@ -120,6 +129,6 @@ pub(super) fn table(Section { key, title, rows, advice }: &Section) -> String {
     };
     let headings: Vec<String> = columns.iter().map(heading).collect();
     let cells = rows.iter().map(|row| columns.iter().map(|column| cell(column, &row[column])).collect());
-    let advice = if advice.is_empty() { String::new() } else { format!("{advice}\n") };
+    let advice = if advice.is_empty() { String::new() } else { output::sentence(advice) + "\n" };
     format!("{title}{more}:\n{}{advice}\n", output::table(&headings, cells.collect(), &[]))
 }
