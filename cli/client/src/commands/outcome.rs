@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use fluvial_base::file_report::{FileReason, Summary};
+use fluvial_base::file_report::{FileReason, ReportedCause, Summary};
 use fluvial_base::reason::Reason;
 use fluvial_base::transfer::Changes;
 use fluvial_kinds::display::human_duration;
@@ -33,6 +33,8 @@ pub(crate) struct Outcome {
     /// For other kinds than DataMigrate, only `operation` is set.
     status: DataMigrateStatus,
     took: Option<Duration>,
+    /// Whether it is one of several targets, so that the command's error does not say whose causes these are.
+    is_part: bool,
 }
 
 /// What an operation of any kind is to a user, such as `sync` or `backup`.
@@ -55,12 +57,12 @@ impl Outcome {
         let ran = times.and_then(|(start, end)| end.duration_since(start).try_into().ok());
         let [name, namespace] = ["name", "namespace"].map(|field| output::cell(&operation["metadata"][field]));
         let name = name + &namespace_flag(&namespace, usual_namespace);
-        Ok(Self { work: work_of(operation), name, status, took: waited.or(ran) })
+        Ok(Self { work: work_of(operation), name, status, took: waited.or(ran), is_part: false })
     }
 
     /// The same result, with advice that names the operation which this one is a part of.
     pub(super) fn within(self, whole: &Self) -> Self {
-        Self { name: whole.name.clone(), ..self }
+        Self { is_part: self.name != whole.name, name: whole.name.clone(), ..self }
     }
 
     pub(crate) fn is_sync(&self) -> bool {
@@ -83,7 +85,7 @@ impl Outcome {
         let reports = self.reports();
         let (causes, is_whole) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
         if !causes.is_empty()
-            && let Some(verdict) = lines.last_mut().filter(|_| self.is_success())
+            && let Some(verdict) = lines.last_mut().filter(|_| self.is_success() || self.is_part)
         {
             verdict.text = format!("{}:", verdict.text.trim_end_matches('.'));
         }
@@ -160,6 +162,8 @@ impl Outcome {
             let is_exact =
                 account.is_none_or(|account| account.is_equal()) && operation.reason != Reason::SyncedFromCopy;
             lines.extend(sentences(if is_exact { Tone::Good } else { Tone::Warning }, &found, &operation.message));
+        } else if self.is_part {
+            lines.extend(sentences(Tone::Bad, "", &operation.message));
         }
         lines
     }
@@ -255,6 +259,18 @@ fn sentences(tone: Tone, start: &str, message: &str) -> Vec<Line> {
     lines
 }
 
+/// A cause without the later clauses of its message, if that is long. The report has the whole message.
+fn brief(cause: &ReportedCause) -> ReportedCause {
+    let clauses = output::clauses(&cause.message);
+    match clauses.first() {
+        // A loss has no remedy, whereas the later clauses about a failure are one.
+        Some(first) if cause.has_reason(FileReason::MetadataDropped) && cause.message.len() > MAX_MESSAGE => {
+            ReportedCause { message: (*first).to_owned(), ..cause.clone() }
+        }
+        _ => cause.clone(),
+    }
+}
+
 /// At most `room` lines for the causes of some reports, and whether they name every entry.
 pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
     let mut lines: Vec<Line> = Vec::new();
@@ -266,7 +282,7 @@ pub(crate) fn causes(reports: &[&Summary], room: usize) -> (Vec<Line>, bool) {
         is_whole &= shown.iter().all(|cause| cause.count == 1);
         lines.extend(shown.iter().map(|cause| {
             let is_failure = FileReason::named(&cause.reason).is_some_and(FileReason::is_failure);
-            Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {cause}"))
+            Line::new(if is_failure { Tone::Bad } else { Tone::Plain }, format!("  {}", brief(cause)))
         }));
     }
     match lines.last_mut() {

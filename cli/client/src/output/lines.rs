@@ -16,6 +16,9 @@ use super::verbosity::is_quiet;
 /// The words that begin a line on standard error, each with its colour.
 const LABELS: [(&str, Tone); 3] = [("error:", Tone::Bad), ("warning:", Tone::Warning), ("note:", Tone::Faint)];
 
+/// In a pipe or a file, longer prose gets a line for each clause. Paths and URIs do not count.
+const LONGEST_LINE: usize = 160;
+
 /// How many notes and warnings this command has printed to standard error.
 static REMARKS: AtomicUsize = AtomicUsize::new(0);
 
@@ -94,7 +97,12 @@ impl Screen {
     /// The lines of a text as this screen gets them. They must have no control characters.
     fn render(self, tone: Tone, text: &str) -> String {
         let render_line = |line: &str| {
-            let line = self.width.map_or_else(|| line.to_owned(), |width| wrap(line, width));
+            let line = match self.width {
+                Some(width) => wrap(line, width),
+                // Logs are searched by the line, and an error must be found whole.
+                None if line.starts_with("error:") => line.to_owned(),
+                None => by_clauses(line),
+            };
             let labelled = LABELS.iter().find_map(|(label, tone)| Some(tone.paint(label) + line.strip_prefix(label)?));
             if self.has_colours { labelled.unwrap_or_else(|| tone.paint(&line)) + "\n" } else { line + "\n" }
         };
@@ -188,6 +196,17 @@ pub(super) fn wrap(line: &str, width: usize) -> String {
     wrapped
 }
 
+/// Breaks a line that is too long between its clauses.
+fn by_clauses(line: &str) -> String {
+    let is_place = |word: &&str| word.starts_with('/') || word.contains("://");
+    let width = line.width() - line.split(' ').filter(is_place).map(|word| word.width()).sum::<usize>();
+    if width <= LONGEST_LINE {
+        return line.to_owned();
+    }
+    let margin = &line[..line.len() - line.trim_start().len()];
+    format!("{margin}{}", clauses(line).join(&format!(";\n    {margin}")))
+}
+
 /// The clauses of one of the hub's messages, which semicolons separate outside quotes and brackets.
 pub(crate) fn clauses(message: &str) -> Vec<&str> {
     let mut depth = 0_usize;
@@ -217,6 +236,15 @@ mod tests {
         let screen = Screen { width: Some(24), has_colours: false };
         let text = screen.render(Tone::Bad, "  it has failed, so run `fluvial op wait x` again");
         assert_eq!(text, "  it has failed, so run\n      `fluvial op wait x`\n      again\n");
+    }
+
+    #[test]
+    fn a_pipe_gets_long_prose_by_clauses_and_an_error_whole() {
+        let screen = Screen { width: None, has_colours: false };
+        let clause = "word ".repeat(20) + "end";
+        let render = |label| screen.render(Tone::Plain, &format!("{label}: {clause}; {clause}"));
+        assert_eq!(render("warning"), format!("warning: {clause};\n    {clause}\n"));
+        assert_eq!(render("error").lines().count(), 1);
     }
 
     #[test]
