@@ -247,6 +247,11 @@ fn register(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan) -> Datase
         leave_out_own_files(&mut dataset.spec.mounts[0]);
     }
     plan.resolved.secrets.extend(Some(secret(&dataset, location)).filter(|secret| !secret.values.0.is_empty()));
+    if location.probed.has_versions_directory {
+        let uri = &location.end.uri;
+        plan.warnings
+            .push(format!("{uri} has Fluvial's own {DIRECTORY}, which is not copied, with the earlier versions in it"));
+    }
     plan.note_registered(inputs, &format!("dataset {name} for {}", location.end.uri));
     dataset
 }

@@ -29,7 +29,14 @@ pub(super) fn of(dataset: &Dataset, mounts: &[Mount], asked: Asked) -> Vec<Strin
         .filter(|home| cutover.is_none_or(|it| (&it.storage, &it.source.mount_point) != (&home.storage, &home.uri)))
         .map(|home| home.uri.as_str())
         .collect();
-    if !mirrors.is_empty() && may_leave_out_more(&dataset.spec.mounts, mounts) {
+    let has_other_place = cutover.is_none() && locations != dataset.spec.locations();
+    if !mirrors.is_empty() && has_other_place {
+        warnings.push(format!(
+            "the next pass of a sync or a rule makes the copies ({}) equal to the new sources, and removes the files that \
+             those lack; `fluvial sync --dry-run` names them",
+            mirrors.join(", ")
+        ));
+    } else if !mirrors.is_empty() && may_leave_out_more(&dataset.spec.mounts, mounts) {
         warnings.push(format!(
             "the next pass of a sync removes the files that the new patterns leave out from the copies ({}); only tagged \
              versions keep them there, and `fluvial sync --dry-run` names them",
