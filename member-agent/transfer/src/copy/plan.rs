@@ -22,6 +22,7 @@ use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, Listing, PAGE, Rows, tag_in};
 
 const OBSTRUCTED: &str = "the target has somebody else's file or directory in its place";
+const EMPTY: &str = "an empty directory";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
 /// Whether a path stands for an object beside a directory, and a directory above both cannot be made. Written without its
@@ -200,6 +201,9 @@ impl Planner<'_> {
                 self.in_tables.remove(&there, conflict.is_some(), &mut self.changes)?;
                 if is_directory {
                     retained.note_removal(path);
+                    if conflict.is_none() {
+                        self.name_if_empty(&shared.at_target, path, FileReason::Removed)?;
+                    }
                 }
             } else if let Some(top) = &conflict {
                 shared.report(top, FileReason::Refused, OBSTRUCTED)?;
@@ -441,7 +445,7 @@ impl Planner<'_> {
         Ok(None)
     }
 
-    /// Names an empty directory in the report of a sync's dry run. Other directories show in the rows of their files, and
+    /// Names an empty directory in the report of a sync, if that names changes. Other directories show in the rows of their files, and
     /// between buckets a marker is counted and named as an object.
     fn name_if_empty(
         &self,
@@ -454,10 +458,11 @@ impl Planner<'_> {
             target.capabilities().has_directories()
                 || sources.iter().any(|mount| mount.backend.capabilities().has_directories())
         };
-        if job.dry_run && job.mode.is_in_place() && has_folder() && !listing.has_children(directory)? {
-            shared.report(directory, reason, "an empty directory")?;
+        let is_wanted = (job.dry_run || job.names_changes) && job.mode.is_in_place() && has_folder();
+        if !is_wanted || listing.has_children(directory)? {
+            return Ok(());
         }
-        Ok(())
+        if job.dry_run { shared.report(directory, reason, EMPTY) } else { shared.name_change(directory, reason, EMPTY) }
     }
 
     /// Counts a step, and names it in the report of a dry run.
