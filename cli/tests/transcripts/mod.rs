@@ -117,6 +117,26 @@ fn restore_reads_a_copy_that_is_behind_and_status_lists_that_copy_first() {
     );
 }
 
+#[test]
+fn nothing_is_promised_that_the_copies_do_not_have() {
+    Reader::new().prepare(
+        r"mkdir source && for name in 1 2 3; do echo $name >source/$name; done
+        fluvial sync ./source --to ./disk/copy
+        rm source/1 && fluvial sync ./source --to ./disk/copy
+        if fluvial restore ./source/1 --dry-run 2>refusal; then exit 1; fi
+        grep 'no copy keeps' refusal
+        fluvial sync ./disk --to ./second/disk 2>&1 | grep -F '.fluvial-versions, which is not copied'
+
+        rm source/2 source/3
+        if fluvial protect ./source --to ./disk/copy 2>refusal; then exit 1; fi
+        grep 'earlier listing' refusal
+
+        fluvial down
+        fluvial restore ./source/2 --dry-run | grep 'Would restore'
+        (fluvial status || true) 2>&1 | grep 'is stopped'",
+    );
+}
+
 /// No test has systemd as its first process. So `systemctl` works offline, and the test runs the unit's command itself.
 // Promise: local-fleet/at-boot
 #[test]
