@@ -84,11 +84,13 @@ fn readme_figures_are_those_of_the_benchmarks() {
     let [readme, benchmarks] = ["README.md", "docs/benchmarks.md"].map(|page| prose(&repo_root().join(page)));
     // The source of each figure, in the README's order: the area, the case (`Case` is a header) and the column.
     let sources = [
+        ("wan", "verified time", 1),
+        ("wan", "verified memory", 1),
+        ("wan", "verified time", 2),
+        ("wan", "verified memory", 2),
         ("wan", "time", 1),
-        ("wan", "memory", 1),
         ("wan", "time", 2),
         ("wan", "time", 3),
-        ("wan", "memory", 3),
         ("transfer", "large", 1),
         ("transfer", "large-checked", 2),
         ("transfer", "large", 2),
