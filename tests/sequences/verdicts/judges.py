@@ -175,7 +175,9 @@ class Comparison:
             return
         if original.kind != "link" and None not in (original.mode, copy.mode) and original.mode != copy.mode:
             yield Difference(path, "mode")
-        if original.has_other_names:
+        # As with rsync, a name that the filter leaves out does not count.
+        others = (self.source[other] for other in self.source.keys() & self.selected - {path})
+        if original.has_other_names and any(other.stamp == original.stamp for other in others):
             yield Difference(path, "hard link")
         if original.kind == "file" and original.mtime_ns not in (None, copy.mtime_ns):
             yield Difference(path, "time")
@@ -186,7 +188,8 @@ class Comparison:
 
     def is_key_without_file(self, path: str) -> bool:
         """Whether the source has this key, and no folder could have it as a file."""
-        return not self.from_folder and (path.endswith("/") or not fits_a_folder(path) or clashes(path, self.source))
+        wanted = {other: entry for other, entry in self.source.items() if other in self.selected}
+        return not self.from_folder and (path.endswith("/") or not fits_a_folder(path) or clashes(path, wanted))
 
     def counted(self, entries: Entries) -> Entries:
         """Directories are not counted, but between buckets a marker is an object like any other."""

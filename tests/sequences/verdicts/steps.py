@@ -389,8 +389,10 @@ class VerifyOldSource(Step):
         flags = ["--old-source", *["--read-source"] * self.read_source]
         outcome = pair.outcome(name, pair.fleet.run("verify", DATASET, *flags, f"--name={name}", *WAIT))
         states = [pair.cut_over or {}, pair.source.read()]
-        changes = sorted(select(changed_contents(*states), FILTERS[pair.layout.dataset_filter].rules))
-        directories = [path for path in changes if path.endswith("/") and isinstance(pair.source, Folder)]
+        selection = FILTERS[pair.layout.dataset_filter]
+        changes = sorted(select(changed_contents(*states), selection.rules))
+        may_skip_directories = isinstance(pair.source, Folder) or selection.selects_files
+        directories = [path for path in changes if path.endswith("/") and may_skip_directories]
         # Only a digest records the entries that the cutover has left out, so those that are gone cannot be named.
         unknown = {path for path in changes if path not in states[1] and path not in pair.target_entries}
         if isinstance(pair.target, Folder):
@@ -398,7 +400,7 @@ class VerifyOldSource(Step):
             unknown |= {path for path in changes if path in states[1] and is_hadoop_marker(states[1][path])}
         changes = [path for path in changes if path not in directories and path not in unknown]
         require(changes or not unknown)
-        # The manual leaves open whether a folder's directories count.
+        # The manual leaves open whether a folder's directories count, and a filter for files selects no markers.
         require(changes or not directories)
         return _check_verification(session, "a verification of the old source", outcome, changes)
 
