@@ -91,6 +91,21 @@ fn the_hubs_relay_limit_survives_the_types_of_yaml() {
 }
 
 #[test]
+fn the_chart_refuses_a_relay_limit_with_which_no_hub_would_start() {
+    let render = |limit: &str| {
+        let value = format!("--set=relayLimit={limit}");
+        stdout_of(Command::new(bed_bin("helm")).args(["template", &deployed("hub-chart"), &value]).output().unwrap())
+    };
+    for limit in ["512Ki", "1M", "1000kB/s", "1048575", "0Gi"] {
+        let refusal = format!("{:?}", render(limit).unwrap_err());
+        assert!(refusal.contains("at least 1Mi"), "{limit}: {refusal}");
+    }
+    for limit in ["1024Ki", "2M", "1MiB/s", "1048576", "1G", "unlimited"] {
+        assert!(render(limit).unwrap().contains(&format!("--relay-limit={limit}")), "{limit}");
+    }
+}
+
+#[test]
 fn workload_identity_reaches_both_service_accounts_and_their_pods() {
     let values = r"hub=h,token=t,serviceAccount.annotations.example\.com/role=arn:aws:iam::1:role/r,podLabels.use=true";
     let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));

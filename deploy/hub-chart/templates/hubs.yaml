@@ -65,7 +65,15 @@ spec:
             {{- /* YAML reads an unquoted `off` as false, and a number as a float. */}}
             {{- $limit := .Values.relayLimit }}
             {{- if not (has (toString $limit) (list "" "<nil>" "true")) }}
-            - {{ print "--relay-limit=" (ternary (int64 $limit) $limit (kindIs "float64" $limit)) | quote }}
+            {{- $limit = toString (ternary (int64 $limit) $limit (kindIs "float64" $limit)) }}
+            {{- /* A hub does not start with a lower limit, and would be restarted for ever. Larger units always suffice. */}}
+            {{- $digits := regexFind "^[0-9]+" $limit }}
+            {{- $unit := trimPrefix $digits $limit | trimSuffix "/s" | trimSuffix "B" }}
+            {{- $factor := get (dict "" 1 "k" 1000 "Ki" 1024 "M" 1000000) $unit | default 1048576 }}
+            {{- if and $digits (lt (mulf $digits $factor) 1048576.0) }}
+            {{- fail (printf "relayLimit is %s, but must be off, unlimited, or at least 1Mi bytes per second" $limit) }}
+            {{- end }}
+            - {{ print "--relay-limit=" $limit | quote }}
             {{- end }}
             {{- range $key, $value := .Values.relayLabels }}
             - {{ print "--relay-label=" $key "=" $value | quote }}
