@@ -49,6 +49,7 @@ fn chosen_steps() -> Vec<Step> {
 }
 
 // Promise: clusters/relays-only-read
+// Promise: kubernetes/claim-in-use
 // Promise: kubernetes/claim-consent
 // Promise: kubernetes/claim-restarts
 // Promise: kubernetes/claim-targets

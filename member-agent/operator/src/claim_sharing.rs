@@ -69,6 +69,12 @@ pub(crate) async fn claim(
     })
 }
 
+/// The name of a pod that uses a claim, or will once it starts, and is no exporter.
+pub(crate) fn application_of<'a>(claim: &str, users: &'a [ClaimUser]) -> Option<&'a str> {
+    let is_application = |user: &&ClaimUser| user.exporter.is_none() && user.claims.iter().any(|used| used == claim);
+    users.iter().find(is_application).map(|user| user.name.as_str())
+}
+
 /// The node to which the exporter with the label `own` must be pinned, if any. With `needs_them_alone`, it shares no
 /// claim with another pod.
 ///

@@ -1,6 +1,7 @@
 //! A volume moves from `a` to `b`, and exporters give way to applications.
 
 use std::fs;
+use std::path::Path;
 
 use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::Site;
@@ -53,6 +54,8 @@ pub fn a_claim_moves_to_b_with_its_owners(fleet: &Fleet) {
     fleet.follow_page(GUIDE, "Sync");
     assert_same(&source, &target);
 
+    a_sync_waits_for_the_application(fleet, &source, &target);
+
     shell_in(&target, "rm -r ann bob; chown 0:0 .");
     fleet.b.store.create_bucket("transit");
     fleet.admin.s3_storage("transit", "b", "transit", &fleet.b.store);
@@ -62,6 +65,22 @@ pub fn a_claim_moves_to_b_with_its_owners(fleet: &Fleet) {
     let plans = fleet.team.kubectl(&["get", "datamigrates", "--output=jsonpath={..plan.fromUri}"]).unwrap();
     assert!(plans.contains("s3://transit"), "{plans}");
     until_no_pod_writes(&fleet.b);
+}
+
+fn a_sync_waits_for_the_application(fleet: &Fleet, source: &Path, target: &Path) {
+    start_application(&fleet.b, "home-disk");
+    shell_in(source, "echo later > ann/later");
+    let sync = "sync home --to pvc://home-disk --cluster b --keep-owners --delete-foreign --name held --timeout 1s";
+    run(&fleet.team, sync, 1, "it continues");
+    wait_for(DEADLINE, "the sync to name the pod", || {
+        let described = run(&fleet.team, "op describe held", 0, "");
+        if described.contains("pod home-disk uses the claim") { Ok(()) } else { Err(described) }
+    });
+    assert!(!target.join("ann/later").exists());
+
+    kubectl(&fleet.b, "delete pod home-disk --grace-period=1");
+    run(&fleet.team, "op wait held --timeout 90s", 0, "is synced");
+    assert_same(source, target);
 }
 
 pub fn restarts_in_mid_copy_lose_no_finished_file(fleet: &Fleet) {

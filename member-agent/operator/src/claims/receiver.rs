@@ -1,7 +1,8 @@
 //! The exporter through which a sync writes to a claim. It exists only while the sync is assigned.
 //!
-//! Invariant: the hub's word alone never opens a claim for writing, since a user of the hub may have no permissions in
-//! this cluster. An annotation on the claim, or a DataMigrate in the cluster, must name the dataset.
+//! Invariants: nothing is written to a claim that an application uses; the hub's word alone never opens a claim for
+//! writing, since a user of the hub may have no permissions in this cluster. An annotation on the claim, or a DataMigrate in
+//! the cluster, must name the dataset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,6 +103,14 @@ pub async fn reconcile(
     let is_root = work.keeps_owners() || (!security.is_restricted && security.default_user.is_some());
     let id = id(&work.operation);
     let users = claim_sharing::users(client, namespace).await?;
+    // An application keeps its files open, so whatever it writes to a file that was replaced under it is lost.
+    if let Some(application) = claim_sharing::application_of(&claim.name_any(), &users).filter(|_| !work.is_dry_run()) {
+        let why = format!(
+            "pod {application} uses the claim \"{}\", and a sync would replace its files: stop the pod, or cancel the sync",
+            claim.name_any()
+        );
+        return remove(client, work).await.map(|()| State::Waiting(why));
+    }
     let node = match claim_sharing::node_for(&id, std::slice::from_ref(&claim), &users, !is_root) {
         Ok(node) => node,
         Err(why) => return remove(client, work).await.map(|()| State::Waiting(why)),
