@@ -222,6 +222,13 @@ class Pass:
         ]
         yield from broken("the account adds up to the listings", wrong, f"it is {account}")
 
+    def _beside_kept_directories(self) -> set[str]:
+        """The keys that fail although the target has them (docs/semantics/sync.md, "Keys between buckets")."""
+        if not (self.now.is_between_buckets and self.options.has("--no-delete")):
+            return set()
+        at_both_ends = self.wanted.keys() & self.now.target.keys()
+        return {path for path in at_both_ends if clashes(path, self.now.target) and not clashes(path, self.wanted)}
+
     def _may_lack(self, path: str) -> bool:
         pair = self.pair
         keeps_outer_links = not pair.layout.named
@@ -354,9 +361,10 @@ class Pass:
             return True
         # With `--include '*/'` a directory is made even if no file in it is selected.
         has_blocked_directory = any(path.endswith("/") and self._may_lack(path) for path in self.wanted)
+        is_blocked = has_blocked_directory or bool(self._beside_kept_directories())
         causes = {
             "": options.selection.is_ambiguous or (self.command == "rule" and bool(self.pair.foreign)),
-            "Incomplete": bool(lacking) or has_blocked_directory or not all(map(fits_a_folder, self.wanted)),
+            "Incomplete": bool(lacking) or is_blocked or not all(map(fits_a_folder, self.wanted)),
             "LeftOut": bool(lacking) and not options.has("--allow-left-out"),
             "TooManyDeletions": len(extra) > (options.max_delete or 0) and not options.has("--no-delete"),
             "ForeignFiles": options.has("--keep-foreign") and bool(self.pair.foreign),

@@ -394,7 +394,8 @@ class VerifyOldSource(Step):
         may_skip_directories = isinstance(pair.source, Folder) or selection.selects_files
         directories = [path for path in changes if path.endswith("/") and may_skip_directories]
         # Only a digest records the entries that the cutover has left out, so those that are gone cannot be named.
-        unknown = {path for path in changes if path not in states[1] and path not in pair.target_entries}
+        left_out = changed_contents(states[0], pair.target_entries)
+        unknown = {path for path in changes if path not in states[1] and path in left_out}
         if isinstance(pair.target, Folder):
             # In a folder, Hadoop's marker is its directory (docs/semantics/sync.md, "Keys between buckets").
             unknown |= {path for path in changes if path in states[1] and is_hadoop_marker(states[1][path])}
