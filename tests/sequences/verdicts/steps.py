@@ -335,7 +335,11 @@ class Verify(Step):
         name = pair.new_name()
         copy = [DATASET, f"--storage={STORAGE}"] if pair.layout.named else [pair.target.uri, *pair.target.options()]
         outcome = pair.outcome(name, pair.fleet.run("verify", *copy, f"--name={name}", *WAIT))
-        damaged = [path for path in changed_contents(copied, pair.target.read()) if path in copied]
+        target = pair.target.read()
+        damaged = [path for path in changed_contents(copied, target) if path in copied]
+        # A verification need not check the keys that fit no folder, but may find one that really differs.
+        unchecked = {row.path for row in outcome.rows if row.reason in ("Missing", "Different")} - copied.keys()
+        damaged += [path for path in changed_contents(pair.source_entries, target) if path in unchecked]
         # Files without digests are not read (docs/semantics/sync.md, "Copies by the store").
         require(not (damaged and pair.has_server_side_copies))
         return _check_verification(session, "a verification of a copy", outcome, damaged)
