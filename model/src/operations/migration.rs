@@ -52,6 +52,7 @@ mod selection;
 mod source_lost;
 mod space;
 mod start;
+mod synced_claims;
 mod through;
 mod volume;
 
@@ -76,6 +77,12 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         {
             next = refusal;
         }
+    }
+    if let Next::Assign(cluster, work) = &next
+        && work.updates_mirror()
+        && work.target.uri.is_claim()
+    {
+        synced_claims::begin(&mut state, cluster, work);
     }
     follow::conclude(&mut state);
     cutover::release_writers(&mut state);

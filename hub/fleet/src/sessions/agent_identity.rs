@@ -130,6 +130,7 @@ fn merge_report(mut status: ClusterStatus, report: &AgentReport) -> ClusterStatu
     status.engines.clone_from(&report.engines);
     status.nodes.clone_from(&report.nodes);
     status.instance.clone_from(&report.instance);
+    status.process.clone_from(&report.process);
     status.machine.clone_from(&report.machine);
     status.address.clone_from(&report.address);
     status.public_address.clone_from(&report.public_address);
@@ -172,6 +173,7 @@ mod tests {
             agent_version: "1".into(),
             features: vec!["sync".into()],
             instance: "i".into(),
+            process: "p".into(),
             machine: String::new(),
             address: "h:1".into(),
             engines: vec!["nodecache".into()],

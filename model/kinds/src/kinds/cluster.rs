@@ -172,6 +172,9 @@ pub struct ClusterStatus {
     /// Identifies one installation of the agent. Serial numbers and the like are not shown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instance: String,
+    /// Identifies the agent's process, and so changes with each restart.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub process: String,
     /// Identifies the agent's machine and mount namespace.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub machine: String,

@@ -11,6 +11,7 @@ mod protection;
 pub mod reference;
 mod scan_state;
 pub mod scanned;
+mod synced_claim;
 mod untracked;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,7 @@ pub use self::outside::OutsidePlace;
 pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};
 use self::reference::{Selection, UnknownVersion};
 pub use self::scan_state::{ScanPhase, ScanState};
+pub use self::synced_claim::SyncedClaim;
 pub use self::untracked::UntrackedCopy;
 use super::embedded::{NodeSelector, Toleration};
 use super::outage::Outage;
@@ -291,6 +293,9 @@ pub struct DatasetStatus {
     /// The latest copies that were dropped from the catalog without removing their files, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub untracked: Vec<UntrackedCopy>,
+    /// The latest PersistentVolumeClaims that the dataset was synced into, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub synced_claims: Vec<SyncedClaim>,
     /// Why the sources cannot be reached at present, if that is known without a scan.
     #[serde(rename = "sourceAbsence", skip_serializing_if = "Option::is_none")]
     pub source_outage: Option<Box<Outage>>,

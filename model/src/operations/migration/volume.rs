@@ -5,7 +5,7 @@ use fluvial_base::problem::UNEXPECTEDLY_EMPTY;
 
 use super::context::{Next, State};
 use super::start::{self, Request};
-use super::{accounts, external, location, mirror, rules};
+use super::{accounts, external, location, mirror, rules, synced_claims};
 use crate::datasets::dataset_controller::rescan;
 use crate::kinds::{Dataset, MigrateMode, OperationPhase};
 use crate::protocol::desired::{MigrateWork, Task};
@@ -53,7 +53,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         // database that is closed loses two of its three files. An empty source still stops the pass.
         rules.max_delete.get_or_insert(UNLIMITED);
     }
-    let task = Task::Mirror { previous_root: None, rules };
+    let task = Task::Mirror { previous_root: synced_claims::previous_root(state, cluster, &uri), rules };
     start::copy(state, &Request { dataset, target: &target, uri, task, verify: operation.spec.verify }, &sources)
 }
 
@@ -73,6 +73,7 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
     rules::remarks(&result.changes).into_iter().for_each(|remark| state.note(remark));
+    let leftovers = synced_claims::end(state, cluster, work, report);
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
         let (reason, message) = mirror::why_incomplete(state, work, report);
         return state.fail(reason, &message);
@@ -86,6 +87,9 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         return state.fail(Reason::SourceEmpty, &format!("{UNEXPECTEDLY_EMPTY}, or sync with --allow-empty"));
     }
     accounts::advise_exact_mirror(state);
+    if let Err(why) = leftovers {
+        return state.fail(Reason::ForeignFiles, &why);
+    }
     state.status.root = Some(version.root.clone());
     let (reason, outcome) = if mirror::is_stale(state, work) {
         (Reason::SyncedFromCopy, "is synced from a copy, and may be behind the source")
