@@ -17,7 +17,7 @@ pub(crate) const FOLLOWS_NODE: &str = "fluvial.io/follows-node";
 
 /// A pod that has claims, and has not ended.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ClaimUser {
+pub struct ClaimUser {
     name: String,
     claims: Vec<String>,
     node: Option<String>,
@@ -30,10 +30,13 @@ pub(crate) struct ClaimUser {
     gives_way: bool,
 }
 
-pub(crate) type ClaimUsers = Arc<[ClaimUser]>;
+pub type ClaimUsers = Arc<[ClaimUser]>;
 
 /// Lists the pods of a namespace that have claims, from the API server's cache.
-pub(crate) async fn users(client: &Client, namespace: &str) -> Result<ClaimUsers, Error> {
+///
+/// # Errors
+/// If the request fails.
+pub async fn users(client: &Client, namespace: &str) -> Result<ClaimUsers, Error> {
     let unfinished = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").match_any();
     let pods = Api::<Pod>::namespaced(client.clone(), namespace).list(&unfinished).await;
     let user = |pod: &Pod| {
@@ -69,10 +72,11 @@ pub(crate) async fn claim(
     })
 }
 
-/// The name of a pod that uses a claim, or will once it starts, and is no exporter.
-pub(crate) fn application_of<'a>(claim: &str, users: &'a [ClaimUser]) -> Option<&'a str> {
-    let is_application = |user: &&ClaimUser| user.exporter.is_none() && user.claims.iter().any(|used| used == claim);
-    users.iter().find(is_application).map(|user| user.name.as_str())
+/// The names of the pods that use a claim, or will once they start, and are no exporters.
+pub fn applications_of<'a>(claim: &str, users: &'a [ClaimUser]) -> impl Iterator<Item = &'a str> {
+    let is_application =
+        move |user: &&ClaimUser| user.exporter.is_none() && user.claims.iter().any(|used| used == claim);
+    users.iter().filter(is_application).map(|user| user.name.as_str())
 }
 
 /// The node to which the exporter with the label `own` must be pinned, if any. With `needs_them_alone`, it shares no

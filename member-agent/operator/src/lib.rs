@@ -20,7 +20,7 @@
 pub mod agent;
 mod binding;
 pub mod chart_settings;
-mod claim_sharing;
+pub mod claim_sharing;
 mod claims;
 mod context;
 mod controller;

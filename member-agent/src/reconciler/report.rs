@@ -257,6 +257,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             folders: Vec::new(),
             reserved: Vec::new(),
             inventory: copied.inventory.as_ref().map(inventory),
+            source_users: None,
         })),
     }
 }

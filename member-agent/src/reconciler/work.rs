@@ -34,6 +34,7 @@ mod relay;
 mod replacements;
 mod scan;
 mod selection;
+mod source_users;
 mod sources;
 mod stall;
 mod tables;
@@ -280,6 +281,7 @@ impl Dispatcher {
             Work::Migrate(migrate) => {
                 let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, &secrets, cancel));
                 let pass = Box::pin(self.copies.while_claim_is_free(migrate, pass));
+                let pass = Box::pin(self.core.with_source_users(migrate, pass));
                 let mut ended = Box::pin(self.copies.with_tables(pass, migrate, &secrets, cancel)).await;
                 if let Ok(report) = &mut ended {
                     Box::pin(self.copies.note_empty_sources(report, migrate, &secrets)).await;
@@ -370,7 +372,7 @@ impl Dispatcher {
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
             }
             Work::Watch(_) => Report::Watch(watch::failed(problem)),
-            Work::Serve(_) => Report::Serve(ServeReport { problem: Some(problem) }),
+            Work::Serve(_) => Report::Serve(ServeReport { problem: Some(problem), source_users: None }),
             Work::Load(load) => self.caches.load_failed(id, load, problem),
             Work::Process(_) | Work::Paused(_) => process::failed(problem),
             Work::Leave(_) => Report::Leave(LeaveReport { left: false, problem: Some(problem) }),

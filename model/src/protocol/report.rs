@@ -315,6 +315,9 @@ pub struct PassResult {
     /// Like [`ScanReport::folders`], if the pass has listed the folders itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<SourceFolder>,
+    /// Like [`ServeReport::source_users`], if the pass has read the claims itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_users: Option<BTreeSet<String>>,
 }
 
 impl PassResult {
@@ -395,9 +398,12 @@ pub struct RemoveReport {
 }
 
 /// The state of relaying sources to another agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServeReport {
     pub problem: Option<Problem>,
+    /// The first few pods that have used the claims among the sources meanwhile. `None` without claims, or if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_users: Option<BTreeSet<String>>,
 }
 
 /// The state of a mount.

@@ -48,8 +48,7 @@ impl Handler for DataMigrate {
             peers: &peers,
             assigned: assigned.as_ref().map(|assigned| (assigned.cluster, assigned.work)),
             report: assigned.as_ref().and_then(|assigned| assigned.report),
-            not_served: assignments!(informer, &self.metadata.uid, Serve)
-                .find_map(|relay| relay.report?.problem.as_ref()),
+            served: assignments!(informer, &self.metadata.uid, Serve).find_map(|relay| relay.report),
             watches: &watches,
             dependency_state: dependency_state.as_ref(),
             registry: &informer.registry,

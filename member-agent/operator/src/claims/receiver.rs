@@ -104,7 +104,8 @@ pub async fn reconcile(
     let id = id(&work.operation);
     let users = claim_sharing::users(client, namespace).await?;
     // An application keeps its files open, so whatever it writes to a file that was replaced under it is lost.
-    if let Some(application) = claim_sharing::application_of(&claim.name_any(), &users).filter(|_| !work.is_dry_run()) {
+    let application = claim_sharing::applications_of(work.target.uri.authority(), &users).next();
+    if let Some(application) = application.filter(|_| !work.is_dry_run()) {
         let why = format!(
             "pod {application} uses the claim \"{}\", and a sync would replace its files: stop the pod, or cancel the sync",
             claim.name_any()

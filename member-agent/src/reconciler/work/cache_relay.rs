@@ -58,10 +58,11 @@ impl CopyTasks {
         let mut backoff = Backoff::new(FIRST_PROBE_DELAY, MAX_PROBE_DELAY);
         while let Err(error) = failover::probe(&sources).await {
             let WorkError::Problem(problem) = error.into() else { return Err(WorkError::Cancelled) };
-            core.publish(id, generation, Report::Serve(ServeReport { problem: Some(problem) })).await?;
+            let report = ServeReport { problem: Some(problem), source_users: None };
+            core.publish(id, generation, Report::Serve(report)).await?;
             tokio::time::sleep(backoff.next_delay()).await;
         }
-        core.publish(id, generation, Report::Serve(ServeReport { problem: None })).await?;
+        core.publish(id, generation, Report::Serve(ServeReport::default())).await?;
         std::future::pending().await
     }
 }

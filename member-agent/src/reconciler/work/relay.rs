@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fluvial_model::protocol::desired::{MigrateWork, Relay, ServeWork, Task};
-use fluvial_model::protocol::report::{Problem, Report, ServeReport};
+use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::relays::EXPOSE;
 use fluvial_transfer::backend::Reader;
@@ -43,7 +43,7 @@ impl CopyTasks {
         let ServeWork { peer, peer_address, through_hub, operation, .. } = work;
         tokio::try_join!(
             listener::dial_for_reader(&dialler, &self.handler, peer, peer_address, *through_hub, operation).map(Ok),
-            self.core.publish(id, generation, Report::Serve(ServeReport { problem: None })),
+            self.core.report_source_users(id, generation, work),
         )?;
         std::future::pending().await
     }

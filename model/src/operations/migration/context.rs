@@ -20,7 +20,7 @@ use crate::kinds::{
 use crate::operations::chosen_version::Chosen;
 use crate::operations::dependency::DependencyState;
 use crate::protocol::desired::{Follows, MigrateWork, Pass, Relay, ServeWork, Task};
-use crate::protocol::report::{MigrateReport, Problem, Version};
+use crate::protocol::report::{MigrateReport, ServeReport, Version};
 use crate::protocol::watch::WatchReport;
 use crate::reason::Reason;
 use crate::routing::relays::Path;
@@ -48,8 +48,8 @@ pub struct Inputs<'a> {
     pub assigned: Option<(&'a str, &'a MigrateWork)>,
     /// The assigned agent's report.
     pub report: Option<&'a MigrateReport>,
-    /// The problem reported by the relay agent, if it cannot serve the sources.
-    pub not_served: Option<&'a Problem>,
+    /// The report of the agent that relays the sources.
+    pub served: Option<&'a ServeReport>,
     /// The agents' reports on the dataset's watches and polls.
     pub watches: &'a [ReportedWatch<'a>],
     /// The state of the dependency, if the migration runs after another operation.

@@ -98,7 +98,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         _ if work.cancel && !stop => keep(true),
         phase => {
             state.status.operation.reason = phase_reason(phase, stop);
-            let problem = if stop { problem } else { inputs.not_served.or(problem) };
+            let not_served = inputs.served.and_then(|served| served.problem.as_ref());
+            let problem = if stop { problem } else { not_served.or(problem) };
             state.status.operation.message =
                 problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
             outage::note_problem(state, cluster, work, problem);

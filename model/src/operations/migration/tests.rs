@@ -93,7 +93,7 @@ impl World {
             peers: &[],
             assigned,
             report,
-            not_served: None,
+            served: None,
             watches: &[],
             dependency_state: None,
             now: NOW,
@@ -485,7 +485,8 @@ fn relay_serves_the_sources_until_the_copy_is_done() {
     assert_eq!(next.serving.unwrap().1.peer_address, "b:1");
 
     let problem = Problem { reason: Reason::NotFound, message: "gone".to_owned(), retrying: true };
-    let next = step(&Inputs { not_served: Some(&problem), ..world.inputs(Some((&executor, &work)), Some(&copying)) });
+    let served = crate::protocol::report::ServeReport { problem: Some(problem), source_users: None };
+    let next = step(&Inputs { served: Some(&served), ..world.inputs(Some((&executor, &work)), Some(&copying)) });
     assert_eq!(next.status.operation.message, "NotFound: gone");
 
     let done = done("listed");

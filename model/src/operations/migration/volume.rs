@@ -97,6 +97,20 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         (Reason::Synced, "is synced")
     };
     let outcome = accounts::verdict(state, outcome);
-    let message = format!("{} in cluster {cluster} {outcome}", work.target.uri);
+    let mut message = format!("{} in cluster {cluster} {outcome}", work.target.uri);
+    message.extend(source_use(state, work, report).map(|remark| format!("; {remark}")));
     state.finish(OperationPhase::Complete, reason, &message)
+}
+
+/// Says whether pods have used the claims that a pass has read, if it has read any.
+pub(super) fn source_use(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<String> {
+    work.sources.iter().find(|source| source.uri.is_claim())?;
+    let of_relay = state.inputs.served.and_then(|served| served.source_users.as_ref());
+    let of_pass = report.result.as_ref().and_then(|result| result.source_users.as_ref());
+    let Some(pods) = of_pass.or(of_relay) else { return Some("whether a pod used the source is unknown".to_owned()) };
+    Some(match &Vec::from_iter(pods.iter().map(String::as_str))[..] {
+        [] => "no pod used the source".to_owned(),
+        [only] => format!("pod {only} still used the source: stop it, and sync again"),
+        several => format!("pods still used the source ({}): stop them, and sync again", several.join(", ")),
+    })
 }

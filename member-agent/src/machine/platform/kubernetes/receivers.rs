@@ -1,4 +1,4 @@
-//! Runs the pods through which syncs write to claims.
+//! Runs the pods through which syncs write to claims, and finds the applications that use claims.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_model::uri::Uri;
 use fluvial_operator::agent::Agent as _;
+use fluvial_operator::claim_sharing;
 use fluvial_operator::receiver::{self, State};
 
 use super::{Kubernetes, RETRY_DELAY, problem};
@@ -50,6 +51,12 @@ impl Kubernetes {
         (!migration.phase().is_final() || migration.repetition().is_some())
             && ["", &self.cluster].contains(&claim.cluster.as_str())
             && Uri::parse(&claim.uri).is_ok_and(|uri| uri == work.target.uri)
+    }
+
+    /// The names of the pods that use any of these claims, other than Fluvial's. `None` if the API server fails.
+    pub async fn applications_of(&self, namespace: &str, claims: &[&str]) -> Option<Vec<String>> {
+        let users = claim_sharing::users(&self.client, namespace).await.ok()?;
+        Some(claims.iter().flat_map(|claim| claim_sharing::applications_of(claim, &users)).map(str::to_owned).collect())
     }
 
     /// Stops the pod of a sync.

@@ -60,7 +60,7 @@ impl World {
     fn report_serving(&mut self, reason: Option<Reason>) {
         let id = Work::Serve(self.served_by("a").remove(0)).id();
         let problem = reason.map(|reason| Problem { reason, message: "no".into(), retrying: false });
-        let report = Report::Serve(ServeReport { problem });
+        let report = Report::Serve(ServeReport { problem, source_users: None });
         self.reports.insert(("a".into(), id), StoredReport { generation: 1, sequence: 0, report });
     }
 }
