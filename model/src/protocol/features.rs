@@ -222,6 +222,7 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         describes_buckets: _,
         samples: _,
         names_changes: _,
+        awaits_consent: _,
         compared_versions: _,
         copies_while_listing: _,
         takes_all_keys: _,

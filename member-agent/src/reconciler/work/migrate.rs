@@ -73,6 +73,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         samples,
         takes_all_keys,
         number: _,
+        awaits_consent: _,
         assigned: _,
         task: _,
         keep: _,

@@ -15,6 +15,7 @@ use crate::protocol::features;
 use crate::protocol::preconditions::FolderCheck;
 use crate::protocol::report::MigrateReport;
 use crate::reason::Reason;
+use crate::registration::CLUSTER_LABEL;
 use crate::routing::bandwidth;
 use crate::routing::pricing::{Prices, Rate};
 use crate::routing::route::{self, NoRoute, Route, Source};
@@ -367,6 +368,8 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         // If a cutover gives up, its last pass shows which files keep changing.
         names_changes: matches!(request.task, Task::Mirror { .. })
             && (operation.metadata.annotations.contains_key(NAMES_CHANGES) || state.status.passes.deadline.is_some()),
+        // Manifests are applied in any order, whereas a command's user wants an answer.
+        awaits_consent: request.uri.is_claim() && operation.metadata.labels.contains_key(CLUSTER_LABEL),
         relocation,
         bytes_per_second: operation.spec.bytes_per_second,
         location: location_sync::pass(operation, request.dataset),

@@ -218,6 +218,9 @@ pub struct Pass {
     /// The report names each file that the pass writes or removes. Older agents name none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub names_changes: bool,
+    /// The pass waits while its target's cluster has not allowed it to write the claim. Older agents fail instead.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_consent: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relocation: Option<Relocation>,
     /// The operation's own limit on reading the sources, besides those of Links.

@@ -37,10 +37,11 @@ impl Kubernetes {
         let is_asked_here = datasets.iter().flatten().any(|name| *name == work.dataset.name);
         // An agent that has just started may get the work before it has registered the Dataset again.
         let may_be_asked = !is_asked_here && datasets.contains(&None);
+        let waits = may_be_asked || work.pass.as_ref().is_some_and(|pass| pass.awaits_consent);
         match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
             Ok(State::Applied) => Ok(()),
             Ok(State::Waiting(why)) => Err(problem(Reason::NotWritable, explain(&why), true)),
-            Ok(State::Refused(why)) => Err(problem(Reason::AccessDenied, explain(&why), may_be_asked)),
+            Ok(State::Refused(why)) => Err(problem(Reason::AccessDenied, explain(&why), waits)),
             Err(error) => Err(problem(Reason::Unreachable, explain(&chain(&error)), true)),
         }
     }
