@@ -304,6 +304,28 @@ async fn a_copied_object_stays_untouched_when_a_directory_gets_its_name() {
     buckets.assert_equal();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_object_stays_fluvials_while_the_directory_of_its_name_is_kept() {
+    let buckets = Buckets::new();
+    for key in ["old/a", "old/a/b", "old/c", "old/d", "old/e"] {
+        buckets.put(key, b"1");
+    }
+    let first = buckets.run(buckets.pass(None)).await;
+    buckets.remove("old/a/b");
+
+    let no_delete = MirrorRules { no_delete: true, ..MirrorRules::default() };
+    let kept = buckets.run(with_rules(buckets.pass(Some(&first)), no_delete)).await;
+
+    assert_eq!(buckets.reported(&kept.files, FileReason::Refused), ["a"]);
+    assert_eq!(buckets.reported(&kept.files, FileReason::Foreign), [""; 0]);
+    let account = kept.account.unwrap();
+    assert_eq!((account.outdated, account.foreign, account.adds_up()), (1, 0, true), "{account:?}");
+
+    buckets.remove("old/a");
+    buckets.run(buckets.pass(Some(&first))).await;
+    buckets.assert_equal();
+}
+
 // Promise: sync/key-removals
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_copys_own_keys_are_removed_even_without_a_journal() {

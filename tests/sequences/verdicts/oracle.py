@@ -222,13 +222,6 @@ class Pass:
         ]
         yield from broken("the account adds up to the listings", wrong, f"it is {account}")
 
-    def _beside_kept_directories(self) -> set[str]:
-        """The keys that fail although the target has them (docs/semantics/sync.md, "Keys between buckets")."""
-        if not (self.now.is_between_buckets and self.options.has("--no-delete")):
-            return set()
-        at_both_ends = self.wanted.keys() & self.now.target.keys()
-        return {path for path in at_both_ends if clashes(path, self.now.target) and not clashes(path, self.wanted)}
-
     def _may_lack(self, path: str) -> bool:
         pair = self.pair
         keeps_outer_links = not pair.layout.named
@@ -359,9 +352,10 @@ class Pass:
         extra += [path for path in files(self.now.target) if path in self.wanted and self._may_lack(path)]
         if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
             return True
-        # With `--include '*/'` a directory is made even if no file in it is selected.
-        has_blocked_directory = any(path.endswith("/") and self._may_lack(path) for path in self.wanted)
-        is_blocked = has_blocked_directory or bool(self._beside_kept_directories())
+        # An entry can fail without a missing file: with `--include '*/'` a directory is made even if no file in it is
+        # selected, and a key fails beside a kept directory even if the target has it.
+        refused = {row.path for row in self.outcome.rows if row.reason == "Refused"}
+        is_blocked = any(as_reported(path).removesuffix("/") in refused and self._may_lack(path) for path in self.wanted)
         causes = {
             "": options.selection.is_ambiguous or (self.command == "rule" and bool(self.pair.foreign)),
             "Incomplete": bool(lacking) or is_blocked or not all(map(fits_a_folder, self.wanted)),

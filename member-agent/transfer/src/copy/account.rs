@@ -60,14 +60,17 @@ pub(super) fn finish(
             return Ok(());
         }
         // What the listing has left out, or has only as a directory, is not in its sums yet.
-        if row.is_some_and(|row| !row.entry.is_directory()) {
+        let is_listed = row.is_some_and(|row| !row.entry.is_directory());
+        if is_listed {
             account.equal -= 1;
         } else {
             account.source += 1;
         }
         account.add(class, 1);
-        // A key that is left out is reported under its own name, and not under the path that a listing has for it.
-        let has_key = file.reason == FileReason::Unsupported && at_target.get_raw(&file.path)?.is_some();
+        // A key that is left out is reported under its own name, and not under the path that a listing has for it. So
+        // is a file that is a raw key only at the target.
+        let may_be_key = file.reason == FileReason::Unsupported || (is_listed && file.reason.is_failure());
+        let has_key = may_be_key && at_target.get_raw(&file.path)?.is_some();
         let has_entry = has_key || there.is_some_and(|there| !there.entry.is_directory());
         let has_unlisted = at_target.reason_of(&file.path)? == Some(FileReason::Unsupported);
         account.outdated += u64::from(has_entry || has_unlisted);
@@ -127,7 +130,8 @@ impl Extras<'_> {
         let own_row = listing.reported(path)?;
         let is_lacking = own_row
             .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(there)))
-            || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?);
+            || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
+            || verbatim::is_copy_of_failed_file(self.shared, path)?;
         if is_lacking || row.is_some_and(|row| row.entry.is_directory() == is_directory) {
             // What the source has in such a directory is unknown, unless only an object of the same name is left out.
             let hides_entries =

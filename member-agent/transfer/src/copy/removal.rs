@@ -58,7 +58,11 @@ async fn forget(shared: &Arc<Shared>, gone: Vec<RelativePath>) -> Result<(), Tra
     // Sync before forgetting the files. Otherwise a power failure could bring back a file that the journal no longer
     // knows as Fluvial's.
     shared.target.sync(&[]).await?;
-    shared.blocking(move |shared| shared.journal.forget_files(&shared.job.id, &gone)).await
+    let forget = move |shared: &Shared| {
+        let keys = verbatim::unshadowed(shared, &gone)?;
+        shared.journal.forget_files(&shared.job.id, &[gone, keys].concat())
+    };
+    shared.blocking(forget).await
 }
 
 /// Calls `each` with the files of the `early` removals, or of the others.

@@ -203,12 +203,8 @@ pub(super) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferErr
         return Ok(true);
     }
     if let Some(name) = raw_keys::shadowed_path(&there.path) {
-        // The source's object is a file of the tree again, and is written as such.
-        let is_file = listing.get(&name)?.is_some_and(|row| !row.entry.is_directory());
-        if is_file && !job.dry_run {
-            journal.forget_files(&job.id, std::slice::from_ref(&there.path))?;
-        }
-        return Ok(is_file);
+        // The source's object is a file of the tree again, and is written as such once the directory has gone.
+        return has_file(shared, &name);
     }
     let Some(directory) = raw_keys::marked_directory(&there.path) else { return Ok(false) };
     match listing.get(&directory)? {
@@ -219,6 +215,28 @@ pub(super) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferErr
             && journal.done_file(&job.id, &there.path)?.is_none()
             && !journal.has_intent(&job.id, &there.path)?),
     }
+}
+
+fn has_file(shared: &Shared, name: &RelativePath) -> Result<bool, TransferError> {
+    Ok(shared.listing.get(name)?.is_some_and(|row| !row.entry.is_directory()))
+}
+
+/// The raw keys of the target that become files of the tree, now that the entries at `removed` are gone. Until then the
+/// journal must know them as raw keys: a pass that keeps the directory would otherwise make them somebody else's.
+pub(super) fn unshadowed(shared: &Shared, removed: &[RelativePath]) -> Result<Vec<RelativePath>, TransferError> {
+    let mut keys = Vec::new();
+    for name in removed.iter().filter(|_| bucket(shared).is_some()) {
+        if has_file(shared, name)? {
+            keys.extend(shared.at_target.get_raw(name.as_str())?.map(|there| there.path));
+        }
+    }
+    Ok(keys)
+}
+
+/// Whether a raw key of the target is the old copy of a source's file that could not be written beside a directory.
+pub(super) fn is_copy_of_failed_file(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+    let Some(name) = raw_keys::shadowed_path(path) else { return Ok(false) };
+    Ok(has_file(shared, &name)? && shared.listing.reported(&name)?.is_some_and(FileReason::is_failure))
 }
 
 /// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real directory.
