@@ -2,6 +2,7 @@
 //!
 //! These types are stored and sent as JSON, so their serialised names never change.
 
+mod claimed;
 pub mod desired;
 pub mod features;
 pub mod inspection;

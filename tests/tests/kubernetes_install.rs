@@ -218,7 +218,7 @@ fn a_cluster_joins_by_one_command_and_leaves_no_trace() {
     bed.cluster.create(&pod.to_string()).unwrap();
     bed.cluster.kubectl(&["wait", "--for=condition=Ready", "pod/keeps", "--timeout=60s"]).unwrap();
     api.kubectl(&["delete", "placement", "near"]).unwrap();
-    bed.cluster.wait_until("pvc", "brought", "/metadata/deletionTimestamp", Value::is_string);
+    bed.cluster.wait_until("dataset", "brought", "/status/conditions/0/reason", |reason| reason == "NotPlaced");
     let read = bed.cluster.kubectl(&["exec", "keeps", "--container=main", "--", "sha256sum", "/data/large"]);
     assert_eq!(read.unwrap().trim(), expected);
     bed.cluster.kubectl(&["delete", "pod", "keeps"]).unwrap();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use fluvial_macros::dyn_async;
 use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::protocol::desired::{CacheWork, WorkerNodes};
-use fluvial_model::protocol::report::{CacheReport, ClaimStates, Problem};
+use fluvial_model::protocol::report::{CacheReport, ClaimStates, ClaimedVersions, Problem};
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::OperationRegistration;
 use futures::stream::BoxStream;
@@ -59,6 +59,14 @@ impl DatasetState {
     }
 }
 
+/// What the operator knows about the claims of one cache.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CacheClaims {
+    pub states: ClaimStates,
+    /// The released versions that no pod uses.
+    pub unused: ClaimedVersions,
+}
+
 /// The external engines that may run in the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EnabledEngines {
@@ -99,7 +107,7 @@ pub trait Agent: Send + Sync + 'static {
     fn record_fluid_status(&self, dataset: NamespacedName, reported: Option<FluidStatus>);
 
     /// Records whether pods can mount the claims of each cache, by the id of its assignment.
-    fn record_claims(&self, by_cache: HashMap<String, ClaimStates>);
+    fn record_claims(&self, by_cache: HashMap<String, CacheClaims>);
 
     /// The external engines that may run in the cluster.
     fn engines(&self) -> EnabledEngines;

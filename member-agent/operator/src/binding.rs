@@ -93,10 +93,18 @@ impl Context {
         let claim_phase = claim.as_ref().and_then(|claim| claim.status.as_ref()?.phase.as_deref());
         // A volume's handle cannot be changed. So replace the volume and the claim if the handle names another dataset,
         // or if the claim has lost its volume.
-        if spec.csi.is_none_or(|csi| dataset_of(&csi.volume_handle) != dataset_of(handle))
-            || claim_phase == Some("Lost")
-        {
-            return self.unbind(dataset).await.map(|()| Binding::Pending);
+        if claim_phase == Some("Lost") {
+            return self.unbind(dataset, "it has lost its volume").await.map(|()| Binding::Pending);
+        }
+        let shown = spec.csi.as_ref().map_or("", |csi| dataset_of(&csi.volume_handle));
+        let wanted = dataset_of(handle);
+        if shown != wanted {
+            // A claim that is deleted under a pod would keep every new pod from starting.
+            if split_reference(shown).0 == split_reference(wanted).0 && self.is_claim_in_use(dataset).await? {
+                return Ok(Binding::InUse { shown: shown.to_owned(), wanted: wanted.to_owned() });
+            }
+            let why = format!("it shows {shown}, and is created again for {wanted}");
+            return self.unbind(dataset, &why).await.map(|()| Binding::Pending);
         }
         if claim_phase == Some("Bound") {
             return Ok(Binding::Bound);
@@ -121,9 +129,10 @@ impl Context {
         Ok(Binding::Pending)
     }
 
-    /// Deletes a Dataset's claim and volume. Both remain until the pods that use them exit.
-    pub(crate) async fn unbind(&self, dataset: &Dataset) -> Result<(), Error> {
+    /// Deletes a Dataset's claim and volume, with an event that says `why`. Both remain until the pods that use them exit.
+    pub(crate) async fn unbind(&self, dataset: &Dataset, why: &str) -> Result<(), Error> {
         if let Some(claim) = self.claim_for(dataset) {
+            self.record_deletion(&dataset.metadata.namespace, &dataset.metadata.name, why).await;
             delete_by_uid(&self.claims_api(dataset), &claim, "delete the claim").await?;
         }
         match self.volume_for(dataset) {

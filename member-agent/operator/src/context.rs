@@ -106,6 +106,7 @@ pub(crate) fn read(object: &DynamicObject) -> Result<Dataset, Error> {
 pub(crate) fn check_again(binding: &Binding) -> Duration {
     match binding {
         Binding::Bound => REREGISTER_INTERVAL,
+        Binding::InUse { .. } => RETRY,
         Binding::Pending | Binding::Terminating | Binding::Refused(_) => RECHECK,
     }
 }

@@ -256,7 +256,7 @@ impl Context {
             // the next runtime.
             return Ok((Binding::Pending, again.min(RECHECK)));
         }
-        self.unbind(dataset).await?;
+        self.unbind(dataset, "the Dataset has no runtime").await?;
         Ok((Binding::Pending, again))
     }
 

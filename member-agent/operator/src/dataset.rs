@@ -67,6 +67,8 @@ const CACHE_UNAVAILABLE: &str = "CacheUnavailable";
 const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
+const CLAIM_IN_USE: &str = "ClaimInUse";
+const NOT_PLACED: &str = "NotPlaced";
 
 /// Why a pod or an exporter does not work: a reason and a message for a status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +121,11 @@ pub enum Binding {
     Pending,
     /// The previous claim is not gone yet.
     Terminating,
+    /// The claim shows one version and should show another, but pods use it. Both are `NAMESPACE/NAME@VERSION`.
+    InUse {
+        shown: String,
+        wanted: String,
+    },
     /// The API server rejected the claim or its volume, for this reason.
     Refused(String),
 }
@@ -133,6 +140,13 @@ impl Binding {
                 let message =
                     format!("the claim \"{claim}\" was deleted; it is recreated when the pods that use it are gone");
                 (DatasetPhase::NotBound, CLAIM_TERMINATING, message)
+            }
+            Self::InUse { shown, wanted } => {
+                let message = format!(
+                    "the claim \"{claim}\" still shows {shown}, also to new pods, because pods use it; it switches to \
+                     {wanted} once they have all ended"
+                );
+                (DatasetPhase::NotBound, CLAIM_IN_USE, message)
             }
             Self::Refused(message) => (DatasetPhase::Failed, CLAIM_REFUSED, message.clone()),
         };
@@ -156,6 +170,8 @@ pub(crate) fn has_cache(status: &DatasetStatus) -> bool {
         CLAIM_PENDING,
         CLAIM_TERMINATING,
         CLAIM_REFUSED,
+        CLAIM_IN_USE,
+        NOT_PLACED,
         SOURCE_UNREADABLE,
         ENGINE_NOT_READY,
         SOURCE_CLAIM_MISSING,
@@ -452,6 +468,12 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     }
     if let Some(readiness) = state.and_then(awaited_route) {
         return readiness;
+    }
+    if let Some(cache) = state.and_then(|state| state.cache.as_ref())
+        && let Some(notice) = cache.notices.get("")
+    {
+        let phase = if cache.only_pinned { DatasetPhase::NotBound } else { DatasetPhase::Bound };
+        return Readiness::new(phase, notice.reason.as_str(), notice.message.clone());
     }
     let report = state.and_then(|state| state.cache_report.as_ref());
     let has_no_version = report.is_some_and(|report| report.total_files == 0 && report.nodes.is_empty());

@@ -1,5 +1,5 @@
 //! ⑤ Kubernetes events for Datasets, runtimes and operations: one for each change of phase or reason, one for each
-//! error, and one when a component of an engine has exited.
+//! error, one when a claim is deleted, and one when a component of an engine has exited.
 //!
 //! Invariants: an event's name is derived from its cause, so a retry does not add a second event; a failure to write an
 //! event does not stop the reconciliation.
@@ -12,6 +12,7 @@ use fluvial_model::kinds::dataset::EngineStatus;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::{Api, ApiResource, DynamicObject, PostParams};
 use kube::runtime::controller::Action;
+use kube::runtime::reflector::ObjectRef;
 use kube::{Resource as _, ResourceExt as _};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use crate::context::{Context, now};
 use crate::dataset::{CLAIM_PENDING, LISTING, MANAGER, SERVED};
 use crate::error::Error;
+use crate::informer::reference;
 
 /// Longer messages are truncated. The object's status has the full text.
 const MESSAGE_CHARS: usize = 1000;
@@ -96,6 +98,18 @@ impl Context {
         let message = error.refusal().unwrap_or_else(|| chain(error));
         let summary = Summary { phase: "", reason: "ReconcileFailed", message: &message, is_warning: true };
         self.record(kind, object, &summary, &message).await;
+    }
+
+    /// Records that the operator is about to delete the claim of a Dataset, or the Dataset with its claim.
+    pub(crate) async fn record_deletion(&self, namespace: &str, name: &str, why: &str) {
+        let Some(object) = self.datasets.get(&reference(&self.kind, namespace, name)) else { return };
+        let Some(claim) = self.claims.get(&ObjectRef::new(name).within(namespace)) else { return };
+        if claim.metadata.deletion_timestamp.is_some() {
+            return;
+        }
+        let message = format!("Fluvial deletes the claim \"{name}\", because {why}");
+        let summary = Summary { phase: "", reason: "ClaimDeleted", message: &message, is_warning: false };
+        self.record(&self.kind, &object, &summary, &claim.uid().unwrap_or_default()).await;
     }
 
     /// Creates an event. `occasion` distinguishes it from other events with the same phase and reason.

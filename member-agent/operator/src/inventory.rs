@@ -143,7 +143,7 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
     };
     let mut uncreated = HashMap::new();
     for (name, dataset_state) in &*dataset_states {
-        if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own)
+        if let Some(cache) = dataset_state.cache.as_ref().filter(|cache| !cache.own && !cache.is_all_released())
             && !brought.contains_key(name)
         {
             let problem = try_to_create(context, name, cache).await?;
@@ -155,6 +155,9 @@ async fn compare(context: &Context, reported: &mut Option<Inventory>) -> Result<
         let placed = dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub);
         if object.labels().contains_key(FROM_HUB) && !placed {
             let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &name.0, &context.kind);
+            let why = "the hub no longer places the dataset in this cluster: its Placement or the dataset was deleted, or a \
+                       grant has ended";
+            context.record_deletion(&name.0, &name.1, why).await;
             let deleted = delete(&datasets, &name.1, "delete a Dataset that the hub has unassigned").await;
             skip_refusal(deleted, &name.0, &name.1)?;
         }

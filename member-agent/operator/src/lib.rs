@@ -46,6 +46,7 @@ mod operations;
 mod owners;
 mod placed_claims;
 mod processes;
+mod released;
 pub mod runtime;
 mod service;
 pub mod shared;

@@ -18,11 +18,12 @@ use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
 use tokio::time::Instant;
 
-use crate::agent::NamespacedName;
+use crate::agent::{CacheClaims, NamespacedName};
 use crate::binding::dataset_of;
-use crate::context::{Context, claimed_by, read};
+use crate::context::{Context, RETRY, claimed_by, read};
 use crate::dataset::{self, is_from_hub};
 use crate::informer::{debounce, reference};
+use crate::released::UsedClaims;
 use crate::shared;
 use crate::version_claims::{VERSION_CLAIM, claim_name};
 
@@ -38,10 +39,20 @@ pub(crate) async fn report(context: Arc<Context>) {
         let started = Instant::now();
         let finder = ClaimFinder::new(&context);
         let states = context.dataset_states();
-        let caches = states.values().filter_map(|state| state.cache.as_ref());
-        context.agent.record_claims(caches.map(|cache| (cache.dataset.cache_id(), finder.states(cache))).collect());
+        let mut used = UsedClaims::default();
+        let mut by_cache = HashMap::new();
+        let mut awaits_pods = false;
+        for cache in states.values().filter_map(|state| state.cache.as_ref()) {
+            let unused = used.unused(&context, cache).await;
+            awaits_pods |= unused != cache.released_claims();
+            by_cache.insert(cache.dataset.cache_id(), CacheClaims { states: finder.states(cache), unused });
+        }
+        context.agent.record_claims(by_cache);
         tokio::time::sleep(debounce(started, DEBOUNCE)).await;
-        context.claims_changed.notified().await;
+        tokio::select! {
+            () = context.claims_changed.notified() => {}
+            () = tokio::time::sleep(RETRY), if awaits_pods => {}
+        }
     }
 }
 

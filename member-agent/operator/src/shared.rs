@@ -10,7 +10,8 @@ use fluvial_model::datasets::dataset_controller::{cache_states, cache_status, de
 use fluvial_model::kinds::dataset::reference::{reference_problem, split_reference};
 use fluvial_model::kinds::{Dataset, DatasetPhase, DatasetStatus};
 use fluvial_model::meta::set_condition;
-use fluvial_model::protocol::desired::PinnedVersion;
+use fluvial_model::protocol::desired::{Notice, PinnedVersion};
+use fluvial_model::reason::Reason;
 use fluvial_model::registration::{SHARED_WITH, is_shared_with};
 use jiff::Timestamp;
 use kube::api::DynamicObject;
@@ -24,9 +25,11 @@ use crate::dataset::{
 };
 use crate::error::Error;
 use crate::informer::reference;
+use crate::version_claims::VERSION_CLAIM;
 
 const SCHEME: &str = "dataset://";
 const SOURCE_NOT_BOUND: &str = "SourceNotBound";
+const VERSION_NOT_PLACED: &str = "VersionNotPlaced";
 
 /// Interval for rechecking the source Dataset.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -128,6 +131,7 @@ fn status(
     dataset: &Dataset,
     shown: Result<&DatasetStatus, Refused>,
     binding: &Binding,
+    notice: Option<Notice>,
     now: Timestamp,
 ) -> DatasetStatus {
     let before = dataset.status.clone().unwrap_or_default();
@@ -144,6 +148,9 @@ fn status(
                     let message = "the referenced Dataset's engine is not ready".to_owned();
                     Readiness::new(source.phase, ENGINE_NOT_READY, message)
                 }
+                _ if let Some(notice) = &notice => {
+                    Readiness::new(DatasetPhase::Bound, notice.reason.as_str(), notice.message.clone())
+                }
                 _ => Readiness::new(DatasetPhase::Bound, SERVED, format!("pods read it through the claim \"{claim}\"")),
             });
             (DatasetStatus { phase: readiness.phase, ..source.clone() }, readiness.into_condition(generation, now))
@@ -151,6 +158,7 @@ fn status(
         Err((reason, message)) => {
             let phase = if reason == "InvalidReference" { DatasetPhase::Failed } else { DatasetPhase::NotBound };
             let status = DatasetStatus { phase, ..DatasetStatus::default() };
+            let message = notice.filter(|_| reason == VERSION_NOT_PLACED).map_or(message, |notice| notice.message);
             (status, Readiness::new(phase, reason, message).into_condition(generation, now))
         }
     };
@@ -204,10 +212,11 @@ impl Context {
         let binding = match (&shown, &source) {
             (Ok((_, handle)), _) => self.serve(dataset, handle).await?,
             (Err((SOURCE_NOT_BOUND, _)), Some(source)) if self.keeps_claim(dataset, source).await? => Binding::Pending,
-            (Err(_), _) => self.unbind(dataset).await.map(|()| Binding::Terminating)?,
+            (Err((_, why)), _) => self.unbind(dataset, why).await.map(|()| Binding::Terminating)?,
         };
         let shown = shown.and_then(|(status, _)| status);
-        let status = status(dataset, shown.as_ref().map_err(Clone::clone), &binding, now());
+        let notice = of.as_ref().ok().and_then(|of| self.notice_for(dataset, of));
+        let status = status(dataset, shown.as_ref().map_err(Clone::clone), &binding, notice, now());
         if dataset.status.as_ref() != Some(&status) {
             self.write_status(&self.kind, object, &status).await?;
         } else {
@@ -218,6 +227,27 @@ impl Context {
                 .await;
         }
         Ok(Action::requeue(check_again(&binding).min(RESYNC_INTERVAL)))
+    }
+
+    /// What the users of a reference to a version of the Dataset `of` should know.
+    fn notice_for(&self, dataset: &Dataset, (namespace, name): &NamespacedName) -> Option<Notice> {
+        let version = version_of(dataset)?;
+        let states = self.dataset_states();
+        let cache = states.get(&(namespace.clone(), self.hub_name_of(namespace, name)?))?.cache.as_ref()?;
+        // The claim of a tag refers to a version by its number, so only its name has the tag.
+        let of_claim = dataset.metadata.name.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix('.'));
+        let reference = of_claim.filter(|_| dataset.metadata.labels.contains_key(VERSION_CLAIM)).unwrap_or(version);
+        if let Some(notice) = cache.notices.get(reference) {
+            return Some(notice.clone());
+        }
+        let shown = cache.version(version)?.number;
+        cache.version(reference).is_none_or(|placed| placed.released).then(|| Notice {
+            reason: Reason::NotPlaced,
+            message: format!(
+                "no Placement asks for {name}@{reference} any more: the claim shows version {shown} until the pods that \
+                 use it have ended"
+            ),
+        })
     }
 
     /// Whether a reference names a version, and the agent has not learnt since its start which versions of the Dataset
@@ -272,7 +302,7 @@ impl Context {
             self.dataset_states().get(on_hub).and_then(|state| state.cache.as_ref()?.version(reference).cloned());
         let message =
             || format!("{}@{reference} is not in this cluster: create a Placement for it on the hub", on_hub.1);
-        version.ok_or_else(|| ("VersionNotPlaced", message()))
+        version.ok_or_else(|| (VERSION_NOT_PLACED, message()))
     }
 
     /// Records a reference and, if it changed, enqueues the source, whose status lists its references.
@@ -371,10 +401,11 @@ mod tests {
             dataset_ref: vec!["a/view".to_owned()],
             ..DatasetStatus::default()
         };
-        let reported = status(&view, Ok(&source), &Binding::Bound, Timestamp::UNIX_EPOCH);
+        let reported = status(&view, Ok(&source), &Binding::Bound, None, Timestamp::UNIX_EPOCH);
         assert_eq!((reported.phase, &*reported.ufs_total), (DatasetPhase::Bound, "1.00GiB"));
         assert_eq!((reported.mounts, reported.dataset_ref), (view.spec.mounts.clone(), Vec::new()));
-        let waits = status(&view, Err(("SourceNotBound", "no".to_owned())), &Binding::Bound, Timestamp::UNIX_EPOCH);
+        let waits =
+            status(&view, Err(("SourceNotBound", "no".to_owned())), &Binding::Bound, None, Timestamp::UNIX_EPOCH);
         assert_eq!((waits.phase, &*waits.conditions[0].reason), (DatasetPhase::NotBound, "SourceNotBound"));
     }
 }

@@ -64,7 +64,7 @@ fn log_failure(outcome: Result<(), Error>) {
 fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
     let (mut wanted, mut called) = (BTreeMap::new(), None);
     for (on_hub, state) in &*context.dataset_states() {
-        for version in state.cache.iter().flat_map(|cache| &cache.versions) {
+        for version in state.cache.iter().flat_map(|cache| &cache.versions).filter(|version| !version.released) {
             let (namespace, name) = called.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
             // The name may belong to another Dataset, whose version of the same number has other files.
             let is_same = context.hub_name_of(namespace, name).map(|known_as| known_as == on_hub.1);
@@ -123,6 +123,8 @@ async fn sweep(context: &Context) -> Result<(), Error> {
         }
         let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &context.kind);
         for name in unused {
+            let why = "no Placement or job asks for this version any more, and no pod names its claim";
+            context.record_deletion(&namespace, &name, why).await;
             delete(&datasets, &name, "delete the Dataset of a version").await?;
         }
     }

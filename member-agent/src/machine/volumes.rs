@@ -105,6 +105,8 @@ pub struct ExtraMount {
     dataset: DatasetKey,
     /// `@REF` for a volume of a fixed version, and otherwise empty.
     suffix: String,
+    /// The version that `@REF` stands for now, if the staged volume has another one.
+    moved_to: Option<Root>,
     fs_group: Option<u32>,
 }
 
@@ -282,8 +284,9 @@ impl Volumes {
         // Only read-only volumes of the native cache check permissions, so `fsGroup` matters only for them.
         let has_modes = !staged.writable && matches!(staged.backing, Backing::Native | Backing::Cached);
         let fs_group = if has_modes { fs_group } else { None };
-        let is_needed = dataset.uid != staged.dataset.uid || fs_group.is_some();
-        is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), fs_group })
+        let moved_to = staged.pin.as_ref().and_then(|pin| pin.moved_to(&self.shared.cache_work(&dataset)?.0));
+        let is_needed = dataset.uid != staged.dataset.uid || fs_group.is_some() || moved_to.is_some();
+        is_needed.then(|| ExtraMount { dataset, suffix: staged.suffix(), moved_to, fs_group })
     }
 
     /// Makes an [extra mount](Self::extra_mount) under `folder`, and returns its path.
@@ -291,9 +294,10 @@ impl Volumes {
     /// # Errors
     /// As [`Volumes::stage`].
     pub async fn stage_extra(&self, extra: &ExtraMount, folder: &Path) -> Result<PathBuf, Error> {
-        let ExtraMount { dataset, suffix, fs_group } = extra;
+        let ExtraMount { dataset, suffix, moved_to, fs_group } = extra;
         let group = fs_group.map(|group| format!("+{group}")).unwrap_or_default();
-        let directory = folder.join(format!("{}{suffix}{group}.{EXTRA}", dataset.uid));
+        let version = moved_to.map(|root| format!("={:.16}", root.to_string())).unwrap_or_default();
+        let directory = folder.join(format!("{}{suffix}{version}{group}.{EXTRA}", dataset.uid));
         self.stage_for_group((&dataset.namespace, &format!("{}{suffix}", dataset.name)), &directory, *fs_group).await?;
         Ok(directory)
     }

@@ -23,8 +23,8 @@ use fluvial_model::kinds::NodeUsage;
 use fluvial_model::protocol::desired::{ScanWork, Work};
 use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
-    AgentReport, CachePhase, CacheReport, ClaimStates, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters,
-    merge, merge_loads,
+    AgentReport, CachePhase, CacheReport, LoadReport, Problem, Reach, Report, StoredReport, VolumeWriters, merge,
+    merge_loads,
 };
 use fluvial_model::reason::Reason;
 use fluvial_operator::machines::UNTAINTED;
@@ -309,7 +309,7 @@ impl Nodes {
             Report::Cache(own) => {
                 let mut merged = self.table().merge_caches(id, own, self.shared.caches);
                 merged.writers = self.volume_writers(ledger, id).map(Box::new);
-                merged.claims = self.claim_states(id);
+                self.add_claims(ledger, id, &mut merged);
                 if let Some(problem) = self.too_old(id, |_| true) {
                     merged.problem.get_or_insert(problem);
                     if merged.phase == CachePhase::Ready {
@@ -339,11 +339,14 @@ impl Nodes {
         ledger.report(id, generation, &merged)
     }
 
-    /// Whether pods can mount the claims of a cache. `None` if this agent creates no claims.
-    fn claim_states(&self, id: &str) -> Option<ClaimStates> {
-        let claims = self.shared.kubernetes.as_ref()?.claims()?;
-        let states = claims.borrow().get(id).cloned();
-        Some(states.unwrap_or_default())
+    /// Adds the state of a cache's claims to its report, if this agent creates claims.
+    fn add_claims(&self, ledger: &Ledger, id: &str, report: &mut CacheReport) {
+        let Some(claims) = self.shared.kubernetes.as_ref().and_then(Kubernetes::claims) else { return };
+        let claims = claims.borrow().get(id).cloned().unwrap_or_default();
+        if let Some(Work::Cache(work)) = ledger.assignment(id).map(|assignment| assignment.work) {
+            report.claimed = work.claimed(&claims.unused);
+        }
+        report.claims = Some(claims.states);
     }
 
     /// Reports a cache again whenever the state of its claims changes.

@@ -140,6 +140,9 @@ pub struct CacheReport {
     /// Set if pods read the dataset through claims that the agent creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ClaimStates>,
+    /// What pods use or may begin to use. The hub keeps it assigned, even if nothing else asks for it any more.
+    #[serde(default, skip_serializing_if = "ClaimedVersions::is_empty")]
+    pub claimed: ClaimedVersions,
     /// The result of the last verification that was requested, once it has ended on all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Box<CacheVerification>>,
@@ -188,6 +191,23 @@ impl CacheVerification {
 /// reference of a pinned version, or empty for the claim that follows the dataset. A claim that is absent has not been
 /// checked yet.
 pub type ClaimStates = BTreeMap<String, Option<Problem>>;
+
+/// Some of the versions that a cluster's pods get through claims.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClaimedVersions {
+    /// The version of the claim that follows the dataset.
+    pub current: bool,
+    /// The numbers of pinned versions.
+    pub pinned: BTreeSet<u64>,
+}
+
+impl ClaimedVersions {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.current && self.pinned.is_empty()
+    }
+}
 
 /// The nodes whose pods may write to a dataset, and whether they have paused writing for a cutover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -163,6 +163,12 @@ reasons! {
     // Requests that are refused.
     /// A cutover would break a mount of the dataset.
     BreaksMount,
+    /// A claim cannot switch to another version while pods use it.
+    ClaimInUse,
+    /// No Placement asks for what a claim shows. It stays only for the pods that use it.
+    NotPlaced,
+    /// The claim of a tag shows another version than the tag names now.
+    TagMoved,
     /// A dataset's PersistentVolumeClaim is not bound yet.
     ClaimPending,
     /// The API server refuses a dataset's Dataset, volume or PersistentVolumeClaim.

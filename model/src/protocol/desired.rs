@@ -43,6 +43,7 @@ use crate::kinds::{LoadTier, Retention};
 use crate::manifest::{Digest, short_hash};
 use crate::owner::Owner;
 use crate::protocol::preconditions::{FolderCheck, Preconditions};
+use crate::reason::Reason;
 use crate::uri::Uri;
 
 /// The host directory for the mounts of processes.
@@ -130,6 +131,12 @@ pub struct CacheWork {
     /// The current version is not cached, and `root` is that of the first entry in `versions`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_pinned: bool,
+    /// Nothing asks for the current version any more. It stays assigned until no pod uses its claim.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub released: bool,
+    /// The notices for claims, by the reference of their version. The claim that follows the dataset has an empty one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub notices: BTreeMap<String, Notice>,
     /// A new value asks each node to verify its cached files once.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub verification: String,
@@ -214,6 +221,13 @@ impl CacheWork {
     pub fn version(&self, reference: &str) -> Option<&PinnedVersion> {
         self.versions.iter().find(|version| version.references.iter().any(|known| known == reference))
     }
+}
+
+/// What the users of a claim should know, for the status of its Dataset.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Notice {
+    pub reason: Reason,
+    pub message: String,
 }
 
 /// An external engine that caches a dataset in place of the native cache.

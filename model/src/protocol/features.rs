@@ -98,6 +98,9 @@ pub const MOUNT_OWNERS: &str = "mount-owners";
 /// The option `file_name` of a source, and `#` in the prefix of a bucket.
 pub const FILE_NAMES: &str = "file-names";
 
+/// A cache's fields `released` and `notices`, which are left empty for an agent without this feature.
+pub const RELEASED_CACHES: &str = "released-caches";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
@@ -122,6 +125,7 @@ const SUPPORTED: &[&str] = &[
     NESTED_SOURCES,
     READ_FALLBACKS,
     RELAYED_CACHES,
+    RELEASED_CACHES,
     REPLACE_LIMIT,
     SHARED_COPIES,
     SOURCE_COMPARISON,

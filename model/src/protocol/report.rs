@@ -6,7 +6,9 @@ mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use fluvial_base::cache::{CachePhase, CacheReport, CacheVerification, ClaimStates, Reach, VolumeWriters};
+pub use fluvial_base::cache::{
+    CachePhase, CacheReport, CacheVerification, ClaimStates, ClaimedVersions, Reach, VolumeWriters,
+};
 use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};

@@ -26,14 +26,14 @@ use fluvial_model::kinds::cluster::ControlPlane;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::operations::migration::external;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
-use fluvial_model::protocol::report::{ClaimStates, Problem, Report};
+use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::reason::Reason;
 use fluvial_model::registration::DatasetRegistration;
 use fluvial_model::registration::operation::{HubOperation as _, OperationRegistration};
 use fluvial_model::resource::Resource;
 use fluvial_model::routing::route::mount_endpoints;
 use fluvial_model::uri::Uri;
-use fluvial_operator::agent::{Agent, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal};
+use fluvial_operator::agent::{Agent, CacheClaims, DatasetState, EnabledEngines, FluidStatus, NamespacedName, Refusal};
 use fluvial_operator::chart_settings::ChartSettings;
 use fluvial_operator::engines::EnginePods;
 use fluvial_operator::webhook::sidecar::Sidecar;
@@ -187,7 +187,7 @@ pub struct Kubernetes {
     /// The status of the datasets that Fluid serves, by their name on the hub.
     fluid_statuses: Arc<Mutex<HashMap<NamespacedName, FluidStatus>>>,
     /// Whether pods can mount the claims of each cache, by the id of its assignment.
-    claims: watch::Sender<HashMap<String, ClaimStates>>,
+    claims: watch::Sender<HashMap<String, CacheClaims>>,
     /// Cancelled when the cluster starts leaving the fleet.
     leaving: CancellationToken,
     /// Whether all objects created in the cluster have been removed.
@@ -265,7 +265,7 @@ impl Kubernetes {
 
     /// Watches whether pods can mount the claims of each cache. `None` if the operator creates no claims.
     #[must_use]
-    pub fn claims(&self) -> Option<watch::Receiver<HashMap<String, ClaimStates>>> {
+    pub fn claims(&self) -> Option<watch::Receiver<HashMap<String, CacheClaims>>> {
         self.serves_datasets().then(|| self.claims.subscribe())
     }
 
@@ -615,7 +615,7 @@ impl Agent for Kubernetes {
         };
     }
 
-    fn record_claims(&self, by_cache: HashMap<String, ClaimStates>) {
+    fn record_claims(&self, by_cache: HashMap<String, CacheClaims>) {
         self.claims.send_if_modified(|known| std::mem::replace(known, by_cache) != *known);
     }
 

@@ -16,4 +16,11 @@ impl Pin {
     pub(super) fn new(work: &CacheWork, reference: &str) -> Option<Self> {
         Some(Self { reference: reference.to_owned(), root: work.version(reference)?.root.parse().ok()? })
     }
+
+    /// The root that the reference stands for now, if that is another version, as after a tag has moved.
+    pub(super) fn moved_to(&self, work: &CacheWork) -> Option<Root> {
+        let placed = work.version(&self.reference)?;
+        let own = self.root.to_string();
+        if placed.root == own || placed.aliases.contains(&own) { None } else { placed.root.parse().ok() }
+    }
 }

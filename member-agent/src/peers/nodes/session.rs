@@ -593,6 +593,9 @@ fn node_assignment(assignment: &Assignment) -> Assignment {
         cache.probes.clear();
         cache.outdated.clear();
         cache.read_only_reason.clear();
+        cache.notices.clear();
+        cache.released = false;
+        cache.versions.iter_mut().for_each(|version| version.released = false);
     }
     own
 }

@@ -76,6 +76,9 @@ pub struct ClaimProblem {
     /// The version as the Placement names it. Empty for the claim that follows the dataset.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
+    /// The Placements that have this problem. Empty if all have it that name `version`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<String>,
     /// Such as `NameTaken`, `NamespaceMissing` or `ClaimPending`.
     pub reason: Reason,
     pub message: String,

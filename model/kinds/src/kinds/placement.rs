@@ -248,7 +248,10 @@ impl CacheLocationStatus {
     /// Why pods cannot mount the claim that a Placement asks for.
     #[must_use]
     pub fn claim_problem(&self, placement: &Placement) -> Option<&ClaimProblem> {
-        self.claim_problems.iter().find(|problem| problem.version == placement.spec.version)
+        self.claim_problems.iter().find(|problem| {
+            problem.version == placement.spec.version
+                && (problem.placements.is_empty() || problem.placements.contains(&placement.metadata.name))
+        })
     }
 
     /// The cache's status for the version that a Placement requests; `None` if the status does not reflect the

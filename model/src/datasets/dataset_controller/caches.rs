@@ -3,22 +3,21 @@
 //! One assignment lists all versions that a cluster holds. When the current version changes, a pinned version therefore
 //! takes over the cached files in the same step, and they are not evicted in between.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use jiff::Timestamp;
 
 use super::context::{Inputs, Limits, Plan, WorkById, key};
+use super::desired_caches::{self, DesiredCache, DesiredVersion, PENDING, placed_paths};
 use super::followed::{self, Followed};
-use super::pins::{self, Pins};
+use super::pins::Pins;
 use super::routes::{Route, Routes};
-use super::writes::{self, Refusal, WriteTargets};
-use super::{mountable, runtimes, write_reach};
+use super::writes::{self, WriteTargets};
+use super::{mountable, notices, runtimes, write_reach};
 use crate::datasets::unlisted;
 use crate::engines::{Access, NATIVE};
 use crate::file_report::Summary;
 use crate::kinds::cachelocation::{CacheLocationSpec, VersionCacheStatus};
 use crate::kinds::dataset::annotations;
-use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState, Placement};
+use crate::kinds::{CacheLocation, CacheLocationStatus, ClusterState};
 use crate::owner::Owner;
 use crate::protocol::desired::{CacheWork, ExternalCache, PinnedVersion, Work};
 use crate::protocol::features;
@@ -26,45 +25,22 @@ use crate::protocol::report::{CachePhase, CacheReport, CacheVerification, Report
 use crate::registration;
 use crate::routing::route;
 
-/// The phase of a cache until its agent has reported.
-const PENDING: &str = "Pending";
 /// A longer request for a verification is ignored, because every report would repeat it.
 const MAX_REQUEST_BYTES: usize = 128;
-
-/// What a cluster's cache should hold.
-#[derive(Default)]
-struct DesiredCache<'a> {
-    /// Whether the cache must hold the dataset's current version, whichever that is.
-    follows: bool,
-    /// The Placements that ask for the current version.
-    placements: Vec<&'a Placement>,
-    limits: Limits,
-    versions: BTreeMap<u64, DesiredVersion<'a>>,
-    /// The Placements whose version cannot be served.
-    refused: Vec<VersionCacheStatus>,
-}
-
-#[derive(Default)]
-struct DesiredVersion<'a> {
-    pin: PinnedVersion,
-    placements: Vec<&'a Placement>,
-    references: BTreeSet<String>,
-    is_mounted_by_alias: bool,
-}
-
-impl<'a> DesiredCache<'a> {
-    fn version(&mut self, pin: &PinnedVersion) -> &mut DesiredVersion<'a> {
-        self.versions
-            .entry(pin.number)
-            .or_insert_with(|| DesiredVersion { pin: pin.clone(), ..DesiredVersion::default() })
-    }
-}
 
 /// Plans a cache in every cluster that a Placement selected, that mounts the dataset, or whose own runtime serves it.
 pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>, next: &mut Plan) {
     let dataset = &routes.dataset;
     let sources = route::sources(dataset, inputs.storages);
-    for (cluster, desired) in desired_caches(inputs, pins, next) {
+    for (cluster, mut desired) in desired_caches::collect(inputs, routes, pins, next) {
+        let known = inputs.clusters.get(&cluster);
+        let has_claims = known.is_some_and(|known| !mountable::can_mount(known));
+        let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired) } else { Vec::new() };
+        let notices = if has_claims && known.is_some_and(|known| features::supports(known, features::RELEASED_CACHES)) {
+            notices::collect(&next.status, pins, &cluster, &desired)
+        } else {
+            Default::default()
+        };
         let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
         let objects = if is_wanted { objects_version(next, &cluster) } else { None };
         let found =
@@ -85,7 +61,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         let work = main.map(|main| {
             let probes = used.iter().filter_map(|route| route.probe.clone()).collect();
             let outdated = notice(inputs, &cluster, failure.clone());
-            cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, ..main })
+            cache_work(inputs, next, &cluster, &desired, CacheWork { probes, outdated, notices, ..main })
         });
         let mut status = work.as_ref().map_or_else(pending, |work| location_status(inputs, &cluster, &desired, work));
         if work.as_ref().is_some_and(|work| work.external.is_none() && !work.served_by_fluid) {
@@ -107,6 +83,11 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         {
             status.message = format!("pods can read the dataset, but not write: {}", work.read_only_reason);
         }
+        if let Some(notice) = work.as_ref().and_then(|work| work.notices.get("")).filter(|_| status.message.is_empty())
+        {
+            status.message.clone_from(&notice.message);
+        }
+        status.claim_problems = lost_tags;
         status.versions.extend(desired.refused);
         status.verification = verification(inputs, &cluster, work.as_ref()).map(Box::new);
         let meta = &dataset.metadata;
@@ -135,72 +116,6 @@ fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String
 fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
     let shows_it = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELAYED_CACHES));
     if shows_it { text.unwrap_or_default() } else { String::new() }
-}
-
-fn desired_caches<'a>(inputs: &Inputs<'a>, pins: &Pins<'a>, next: &Plan) -> BTreeMap<String, DesiredCache<'a>> {
-    let mut desired: BTreeMap<String, DesiredCache<'a>> = BTreeMap::new();
-    for engine in &next.status.engines {
-        desired.entry(engine.cluster.clone()).or_default().follows = true;
-    }
-    // A writable mount reads folders directly, but the unchanged objects of buckets from the cache.
-    let has_only_buckets = writes::has_only_buckets(inputs.dataset);
-    for mount in mountable::live(inputs).filter(|mount| has_only_buckets || !writes::wants_to_write(inputs, mount)) {
-        let cache = desired.entry(mount.spec.cluster.clone());
-        match pins.mounts.get(mount.metadata.name.as_str()) {
-            None => cache.or_default().follows = true,
-            Some(Ok(pin)) => {
-                cache.or_default().version(pin).is_mounted_by_alias |= *pins::mounted_root(mount, pin) != pin.root
-            }
-            Some(Err(_)) => {}
-        }
-    }
-    if let Some(cluster) = registration::cluster_of(inputs.dataset)
-        && !inputs.dataset.spec.runtimes.is_empty()
-        && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
-    {
-        let cache = desired.entry(cluster.to_owned()).or_default();
-        (cache.follows, cache.limits) = (true, Limits::of(&inputs.dataset.spec));
-    }
-    for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty()) {
-        for cluster in &decision.clusters {
-            let cache = desired.entry(cluster.clone()).or_default();
-            cache.follows = true;
-            cache.placements.push(placement);
-        }
-    }
-    for (placement, cluster, pin) in &pins.placements {
-        let cache = desired.entry((*cluster).to_owned()).or_default();
-        let refused = |phase: &str, message: &str| VersionCacheStatus {
-            placements: vec![placement.metadata.name.clone()],
-            phase: phase.to_owned(),
-            message: message.to_owned(),
-            ..VersionCacheStatus::default()
-        };
-        let is_external = runtimes::assigned(next, cluster).is_some_and(|(_, access)| access != Access::Cached);
-        match pin {
-            Ok(_) if is_external && !placement.spec.is_on_demand() => {
-                let why = "beside an external engine, a version is cached only as it is read: set onDemand";
-                cache.refused.push(refused(CachePhase::Failed.as_str(), why));
-            }
-            Ok(pin) => {
-                // A Kubernetes cluster also gets the claim that follows the dataset.
-                cache.follows |= inputs.clusters.get(*cluster).is_some_and(|known| !mountable::can_mount(known));
-                let version = cache.version(pin);
-                version.placements.push(placement);
-                version.references.extend([pin.number.to_string(), placement.spec.version.clone()]);
-            }
-            Err(Refusal::Waits(why)) => cache.refused.push(refused(PENDING, why)),
-            Err(Refusal::Fails(why)) => cache.refused.push(refused(CachePhase::Failed.as_str(), why)),
-            Err(Refusal::NoVersion(reason, why)) => {
-                let failed = refused(CachePhase::Failed.as_str(), why);
-                cache.refused.push(VersionCacheStatus { reason: reason.clone(), ..failed });
-            }
-        }
-    }
-    for (cluster, pin) in &pins.jobs {
-        desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
-    }
-    desired
 }
 
 /// A partial cache assignment for an engine that stores objects, and so reads no source.
@@ -233,19 +148,6 @@ fn newest_pin(desired: &DesiredCache<'_>) -> Option<CacheWork> {
     Some(CacheWork { root, sources, relayed, sources_may_change, fallbacks, only_pinned: true, ..CacheWork::default() })
 }
 
-/// The paths that these Placements prefetch. An empty list means all paths, and `None` means that nothing is
-/// prefetched.
-fn placed_paths(placements: &[&Placement]) -> Option<Vec<String>> {
-    let mut paths = BTreeSet::new();
-    for placement in placements.iter().filter(|placement| !placement.spec.is_on_demand()) {
-        paths.extend(placement.spec.paths.iter().map(|path| path.trim_matches('/').to_owned()));
-        if placement.spec.paths.is_empty() || paths.contains("") {
-            return Some(Vec::new());
-        }
-    }
-    (!paths.is_empty()).then(|| paths.into_iter().collect())
-}
-
 /// Fills in the remaining fields of the cache assignment `main`, which has its root and sources already.
 fn cache_work(
     inputs: &Inputs<'_>,
@@ -256,7 +158,8 @@ fn cache_work(
 ) -> CacheWork {
     let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
     let mut versions = Vec::new();
-    for DesiredVersion { pin, placements: own, references, is_mounted_by_alias } in desired.versions.values().rev() {
+    for version in desired.versions.values().rev() {
+        let DesiredVersion { pin, placements: own, references, is_mounted_by_alias, .. } = version;
         if pin.root == main.root {
             placements.extend(own);
             // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
@@ -271,6 +174,7 @@ fn cache_work(
             on_demand: paths.is_none(),
             paths: paths.unwrap_or_default(),
             references,
+            released: version.is_released,
             ..pin.clone()
         });
     }
@@ -308,6 +212,7 @@ fn cache_work(
             .cloned()
             .unwrap_or_default(),
         versions,
+        released: desired.is_released && !main.only_pinned,
         on_demand: paths.is_none(),
         paths: paths.unwrap_or_default(),
         pinned: placements.iter().any(|placement| placement.spec.pinned),

@@ -64,5 +64,17 @@ pub(super) fn find(
     };
     // Later versions exist after a rollback, and are not wanted.
     let found = status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(reachable);
-    Some(found.ok_or(why))
+    // The pods of a dataset that has lost its sources keep what is cached, even if that is not everything.
+    let in_pods = || {
+        let is_claimed = routes.claimed().any(|(name, claimed)| name == cluster && claimed.current);
+        (sources.is_empty() && is_claimed).then(|| Followed {
+            number: status.version,
+            root,
+            is_digested: status.digested,
+            route: Route::default(),
+            fallbacks: Vec::new(),
+            outdated: Some(format!("files that are not cached cannot be read: {why}")),
+        })
+    };
+    Some(found.or_else(in_pods).ok_or(why))
 }

@@ -38,6 +38,8 @@ pub(super) struct Pins<'a> {
     pub placements: Vec<(&'a Placement, &'a str, Pin)>,
     /// The pins of jobs that run in pods, each with the job's cluster.
     pub jobs: Vec<(&'a str, PinnedVersion)>,
+    /// The pins that pods may be using, each with their cluster.
+    pub claimed: Vec<(&'a str, PinnedVersion)>,
     routes: BTreeMap<(String, u64), Route>,
 }
 
@@ -49,7 +51,7 @@ impl Pins<'_> {
 }
 
 /// Resolves the version references of mounts, Placements and jobs, and marks those versions as in use.
-pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, next: &mut Plan) -> Pins<'a> {
+pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut Plan) -> Pins<'a> {
     let mut resolver = Resolver { inputs, plan: next, routes, chosen: BTreeMap::new() };
     let (mut pins, mut placed) = (Pins::default(), BTreeMap::new());
     let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
@@ -73,6 +75,14 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, next: &mut P
     for job in inputs.jobs {
         if let Some((cluster, version)) = job.pods_in.zip(next.status.version_numbered(job.version)) {
             pins.jobs.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
+        }
+    }
+    for (cluster, claimed) in routes.claimed() {
+        // A report can keep a version that was pinned, but cannot ask for another one.
+        let versions = claimed.pinned.iter().filter_map(|number| next.status.version_numbered(*number));
+        for version in versions.filter(|version| version.in_use) {
+            in_use.insert(version.number);
+            pins.claimed.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
         }
     }
     pins.routes = resolver.chosen;

@@ -19,7 +19,7 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             // The claim that follows the dataset is always included. A new Placement for it would otherwise look ready
             // until this status is written again.
             versions.insert("");
-            status.claim_problems = versions.into_iter().filter_map(|version| problem(claims, version)).collect();
+            status.claim_problems.extend(versions.into_iter().filter_map(|version| problem(claims, version)));
         }
     }
 }
@@ -29,8 +29,9 @@ fn problem(claims: &ClaimStates, version: &str) -> Option<ClaimProblem> {
     let version = version.to_owned();
     let Some(checked) = state else {
         let message = "its claim is being created".to_owned();
-        return Some(ClaimProblem { version, reason: Reason::ClaimPending, message, stalled: false });
+        return Some(ClaimProblem { version, reason: Reason::ClaimPending, message, ..ClaimProblem::default() });
     };
     let problem = checked.clone()?;
-    Some(ClaimProblem { version, reason: problem.reason, message: problem.message, stalled: !problem.retrying })
+    let stalled = !problem.retrying;
+    Some(ClaimProblem { version, placements: Vec::new(), reason: problem.reason, message: problem.message, stalled })
 }

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use super::context::{Inputs, Plan, WorkById, key};
-use crate::kinds::Dataset;
 use crate::kinds::dataset::history::Version;
+use crate::kinds::{ClusterState, Dataset};
 use crate::manifest::short_hash;
 use crate::protocol::desired::{
     Endpoint, RelayedSource, RelayedSources, SHARED_CONNECTIONS, ServeWork, ServedCache, Work, place_id,
 };
 use crate::protocol::preconditions::FolderCheck;
-use crate::protocol::report::{CachePhase, CacheReport, Reach, Report, ServeReport};
+use crate::protocol::report::{CachePhase, CacheReport, ClaimedVersions, Reach, Report, ServeReport};
 use crate::registration;
 use crate::routing::cache_routes::{CacheRoute, Relayed, Search};
 use crate::routing::route::Source;
@@ -111,6 +111,21 @@ impl<'a> Routes<'a> {
     pub(super) fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
         let held = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
         held.is_some_and(|held| held.cached_files == version.files)
+    }
+
+    /// The versions that the pods of each cluster may be using. A cluster that is leaving keeps none.
+    pub(super) fn claimed(&self) -> impl Iterator<Item = (&'a str, &'a ClaimedVersions)> {
+        let id = key(&self.dataset).cache_id();
+        self.inputs.reports.iter().filter_map(move |((cluster, reported), stored)| match &stored.report {
+            Report::Cache(report) if *reported == id && self.stays(cluster) => Some((&**cluster, &report.claimed)),
+            _ => None,
+        })
+    }
+
+    /// Whether a cluster is registered, and is not being removed.
+    pub(super) fn stays(&self, cluster: &str) -> bool {
+        let known = self.inputs.clusters.get(cluster);
+        known.is_some_and(|known| known.state() != ClusterState::Leaving && known.metadata.deletion_timestamp.is_none())
     }
 
     fn direct(&self, search: &Search<'_>, root: &str, source: &Source) -> Route {

@@ -32,4 +32,7 @@ pub struct PinnedVersion {
     /// Paths to hold; all if empty.
     pub paths: Vec<String>,
     pub on_demand: bool,
+    /// Nothing asks for the version any more, so it gets no new claims.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub released: bool,
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::desired::{CacheWork, ServeWork, write_probe_id};
 use crate::protocol::features;
-use crate::protocol::report::{Reach, ServeReport};
+use crate::protocol::report::{ClaimedVersions, Reach, ServeReport};
 use crate::tenancy::residency::tests::grants;
 
 impl World {
@@ -191,5 +191,83 @@ fn a_relay_needs_the_grants_of_both_clusters_and_of_the_folder() {
         world.registry.grants = grants.into();
         let ends = [!world.served_by(owner).is_empty(), world.cache_in(reader).is_some()];
         assert_eq!(ends, [is_relayed; 2], "{uri} from {owner} to {reader}");
+    }
+}
+
+impl World {
+    /// Stores the next status, and has `b` report its assignment as complete, with no pod on the versions in `unused`.
+    fn settle_in_b(&mut self, unused: &ClaimedVersions) -> Option<CacheWork> {
+        for _ in 0..3 {
+            let work = self.cache_in("b");
+            self.dataset.status = Some(self.plan().status);
+            let Some(work) = work else {
+                self.reports.clear();
+                continue;
+            };
+            let complete = |root: &String| CacheReport {
+                phase: CachePhase::Ready,
+                root: root.clone(),
+                cached_files: 1,
+                ..Default::default()
+            };
+            let versions = work.versions.iter().map(|version| complete(&version.root)).collect();
+            let report = CacheReport { claimed: work.claimed(unused), versions, ..complete(&work.root) };
+            self.add_report("b", "cache", Report::Cache(report));
+        }
+        self.cache_in("b")
+    }
+
+    fn place_tag(&mut self, name: &str) {
+        self.place_in(&["b"]);
+        let placement = &mut self.placements.last_mut().unwrap().0;
+        placement.spec.version = "best".into();
+        placement.metadata.name = name.into();
+        placement.metadata.uid = name.into();
+    }
+
+    fn tag(&mut self, number: u64) {
+        for version in &mut self.dataset.status.as_mut().unwrap().versions {
+            version.tags = (version.number == number).then(|| "best".to_owned()).into_iter().collect();
+        }
+    }
+}
+
+fn no_pods() -> ClaimedVersions {
+    ClaimedVersions { current: true, pinned: [1, 2].into() }
+}
+
+// Promise: kubernetes/readers-keep-data
+#[test]
+fn a_cache_and_its_relay_outlast_the_placement_until_the_pods_have_ended() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    // What the agent has found out about pods counts only for what is released.
+    assert!(!world.settle_in_b(&no_pods()).unwrap().released);
+
+    world.placements.clear();
+    let kept = world.settle_in_b(&ClaimedVersions::default()).unwrap();
+    assert!(kept.released && kept.on_demand && kept.relayed.is_some(), "{kept:?}");
+    assert_eq!((world.served_by("a").len(), &kept.notices[""].reason), (1, &Reason::NotPlaced));
+
+    assert_eq!((world.settle_in_b(&no_pods()), world.served_by("a")), (None, vec![]));
+}
+
+// Promise: kubernetes/moved-tag
+#[test]
+fn the_claim_of_a_tag_goes_to_the_placed_version_that_has_the_tag() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.placements.clear();
+    world.place_tag("first");
+    world.settle_in_b(&no_pods());
+    world.move_on("2");
+    assert_eq!(world.settle_in_b(&no_pods()).unwrap().notices["best"].reason, Reason::TagMoved);
+
+    world.place_tag("second");
+    for (tagged, loser) in [(2, "first"), (1, "second")] {
+        world.tag(tagged);
+        let work = world.settle_in_b(&no_pods()).unwrap();
+        assert_eq!((work.version("best").unwrap().number, work.notices.len()), (tagged, 0));
+        let status = world.status_in("b");
+        let stalled = world.placements.iter().filter(|(placement, _)| status.claim_problem(placement).is_some());
+        assert_eq!(Vec::from_iter(stalled.map(|(placement, _)| &placement.metadata.name)), [loser]);
     }
 }

@@ -1,0 +1,40 @@
+//! ④ How the hub takes a version away from a cluster without taking it from a pod.
+//!
+//! The agent reports every version that pods could be using, and the hub keeps those assigned. It marks the ones that
+//! nothing else asks for as released. Only then does the agent look for their pods, and it stops reporting a version
+//! once they have ended. No pod can therefore start between a report and the end of the assignment.
+
+use fluvial_base::cache::ClaimedVersions;
+
+use super::desired::{CacheWork, PinnedVersion};
+
+impl CacheWork {
+    /// What the agent reports as claimed, if it has found that no pod uses the versions in `unused`.
+    #[must_use]
+    pub fn claimed(&self, unused: &ClaimedVersions) -> ClaimedVersions {
+        let is_claimed = |version: &&PinnedVersion| {
+            let is_free = version.released && unused.pinned.contains(&version.number);
+            !version.references.is_empty() && !is_free
+        };
+        // A cluster's own Dataset has a claim for as long as its owner wants, and needs no route.
+        let has_claim = !self.own && !self.only_pinned;
+        let is_free = self.released && unused.current;
+        ClaimedVersions {
+            current: has_claim && !is_free,
+            pinned: self.versions.iter().filter(is_claimed).map(|version| version.number).collect(),
+        }
+    }
+
+    /// The released versions that pods may still be using.
+    #[must_use]
+    pub fn released_claims(&self) -> ClaimedVersions {
+        let released = self.versions.iter().filter(|version| version.released && !version.references.is_empty());
+        ClaimedVersions { current: self.released, pinned: released.map(|version| version.number).collect() }
+    }
+
+    /// Whether nothing in the cache is meant for new pods.
+    #[must_use]
+    pub fn is_all_released(&self) -> bool {
+        (self.released || self.only_pinned) && self.versions.iter().all(|version| version.released)
+    }
+}
