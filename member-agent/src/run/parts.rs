@@ -224,6 +224,7 @@ impl Parts {
             node: self.opened.node.node.clone(),
             is_cluster_agent: self.opened.agent.node.is_none(),
             caches: !self.config.without_cache,
+            cache: self.opened.cache.clone(),
             share: self.opened.share.clone(),
             folder: self.config.folder.clone(),
             transfer: self.config.transfer.clone(),

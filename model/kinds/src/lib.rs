@@ -21,6 +21,7 @@ pub mod filter_flags;
 pub mod grants;
 pub mod keys;
 pub mod kinds;
+pub mod last_caches;
 pub mod lending;
 pub mod loans;
 pub mod locations;

@@ -47,6 +47,8 @@ pub enum UriError {
 
 /// The text of [`Uri::engine`].
 pub const ENGINE_URI: &str = "engine://mount";
+/// How the text of a [`Uri::cache`] begins.
+pub const CACHE_PREFIX: &str = "cache://";
 const MAX_URI: usize = 1024;
 
 /// Whether a mount point with this scheme must be a valid [`Uri`]. Other schemes may be meant for an external engine.
@@ -88,6 +90,18 @@ impl Uri {
     #[must_use]
     pub fn is_engine(&self) -> bool {
         self.scheme == "engine"
+    }
+
+    /// A cluster's cache of the version with this root. Only assignments contain it; [`Self::parse`] refuses it.
+    #[must_use]
+    pub fn cache(root: &str) -> Self {
+        Self { scheme: "cache".to_owned(), authority: root.to_owned(), path: String::new() }
+    }
+
+    /// Whether this is a [`Self::cache`].
+    #[must_use]
+    pub fn is_cache(&self) -> bool {
+        self.scheme == "cache"
     }
 
     /// Parses and checks a location.
@@ -133,7 +147,7 @@ impl Uri {
         &self.scheme
     }
 
-    /// The URI's row in the table of backends; `None` for [`Self::engine`].
+    /// The URI's row in the table of backends; `None` for [`Self::engine`] and [`Self::cache`].
     #[must_use]
     pub fn backend(&self) -> Option<&'static Backend> {
         backends::find(&self.scheme)
@@ -160,7 +174,7 @@ impl Uri {
     /// Whether only the machines of one cluster can reach the location.
     #[must_use]
     pub fn is_local(&self) -> bool {
-        self.is_folder() || self.is_claim() || self.is_engine()
+        self.is_folder() || self.is_claim() || self.is_engine() || self.is_cache()
     }
 
     /// Whether this is a local directory (`file://`).
@@ -265,7 +279,11 @@ impl fmt::Display for Uri {
 impl TryFrom<String> for Uri {
     type Error = UriError;
     fn try_from(text: String) -> Result<Self, UriError> {
-        if text == ENGINE_URI { Ok(Self::engine()) } else { Self::parse(&text) }
+        match text.strip_prefix(CACHE_PREFIX) {
+            Some(root) => Ok(Self::cache(root)),
+            None if text == ENGINE_URI => Ok(Self::engine()),
+            None => Self::parse(&text),
+        }
     }
 }
 

@@ -24,6 +24,7 @@ mod areas;
 mod caches;
 mod candidates;
 pub(crate) mod changes;
+mod complete_caches;
 mod context;
 pub mod descriptions;
 mod desired_caches;
@@ -88,6 +89,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     removals::carry_out(inputs, &mut next);
     descriptions::plan(inputs, &mut next);
     let routes = routes::Routes::new(inputs, &next);
+    complete_caches::find_last_copies(inputs, &routes, &mut next);
     let pins = pins::resolve(inputs, &routes, &mut next);
     caches::plan(inputs, &routes, &pins, &mut next);
     mounts::plan(inputs, &routes, &pins, &mut next);
@@ -95,6 +97,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     placed_claims::explain(inputs, &mut next);
     identities::explain(inputs, &mut next);
     granted::enforce(inputs, &mut next);
+    complete_caches::record(inputs, &routes, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
     versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.deletion_time);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, Dataset, Storage};
+use crate::kinds::{Cluster, Dataset, DatasetStatus, Storage};
 use crate::protocol::features;
 use crate::reason::Reason;
 use crate::routing::reads;
@@ -17,7 +17,8 @@ pub(crate) struct Chosen {
     pub sources: Vec<Source>,
 }
 
-/// The version that `reference` names or, if `reference` is empty, the version that the dataset is rolled back to.
+/// The version that `reference` names or, if `reference` is empty, the version that the dataset is rolled back to,
+/// or its current version if only caches have that.
 /// `resolved` is the number that the reference named in an earlier step. It takes precedence, because a tag may move.
 ///
 /// # Errors
@@ -31,19 +32,25 @@ pub(crate) fn choose(
 ) -> Result<Option<Chosen>, (Reason, String)> {
     let Some(status) = &dataset.status else { return Ok(None) };
     let reference = match (reference, &status.rollback) {
+        ("", None) if is_only_cached(status) => status.version.to_string(),
         ("", None) => return Ok(None),
         ("", Some(rollback)) => rollback.version.to_string(),
         _ => resolved.map_or_else(|| reference.to_owned(), |number| number.to_string()),
     };
     let unknown = |why| (Reason::NoSuchVersion, format!("dataset \"{}\" {why}", dataset.metadata.name));
     let version = status.resolve_at(&reference, now).map_err(unknown)?.clone();
-    let mut sources = version.root.parse().map(|root| reads::sources(dataset, storages, root)).unwrap_or_default();
+    let mut sources =
+        version.root.parse().map(|root| reads::sources_or_caches(dataset, storages, root)).unwrap_or_default();
     if sources.is_empty() {
         return Err((Reason::VersionGone, reads::no_copy_left(dataset, &version.root)));
     }
     // Set the root on the dataset's own sources too, so that their files must also match the version's manifest.
     sources.iter_mut().for_each(|source| source.root = Some(version.root.clone()));
     Ok(Some(Chosen { version, sources }))
+}
+
+fn is_only_cached(status: &DatasetStatus) -> bool {
+    status.version_numbered(status.version).is_some_and(|version| version.only_cached)
 }
 
 /// Why an agent is too old to copy a chosen version. For a file without a digest, an old agent would accept any file of

@@ -101,10 +101,14 @@ pub const FILE_NAMES: &str = "file-names";
 /// A cache's fields `released` and `notices`, which are left empty for an agent without this feature.
 pub const RELEASED_CACHES: &str = "released-caches";
 
+/// A cluster's cache as the source of a copy or a read.
+pub const CACHE_SOURCES: &str = "cache-sources";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
     ARCHIVES,
+    CACHE_SOURCES,
     CACHE_VERIFICATION,
     CLAIMS,
     DESCRIPTIONS,
@@ -288,7 +292,9 @@ pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
 fn of_location(endpoint: &Endpoint) -> impl Iterator<Item = &'static str> {
     let has_names = endpoint.options.contains_key(backends::FILE_NAME_OPTION)
         || (endpoint.uri.is_object_store() && endpoint.uri.path().contains('#'));
-    endpoint.uri.backend().and_then(|backend| backend.feature).into_iter().chain(has_names.then_some(FILE_NAMES))
+    let of_scheme =
+        if endpoint.uri.is_cache() { Some(CACHE_SOURCES) } else { endpoint.uri.backend().and_then(|it| it.feature) };
+    of_scheme.into_iter().chain(has_names.then_some(FILE_NAMES))
 }
 
 /// Whether an agent without [`KEPT_VERSIONS`] would read another version from these sources.

@@ -15,9 +15,10 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::dataset::reference::UnknownVersion;
 use crate::kinds::{Cluster, ClusterState, Dataset, DatasetStatus, SnapshotInfo, Storage};
 use crate::manifest::{File, Root};
-use crate::protocol::desired::DatasetKey;
+use crate::protocol::desired::{DatasetKey, Endpoint};
 use crate::protocol::features;
 use crate::routing::route::{self, Source};
+use crate::uri::Uri;
 
 /// The version of a dataset that a read refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,12 +160,37 @@ pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Ro
     {
         sources.extend(route::own_sources(dataset, storages));
     }
-    let is_usable =
-        |source: &Source| !source.has_outage && (source.root.is_some() || status.source_problem().is_none());
     if let Some(version) = version
-        && !sources.iter().any(is_usable)
+        && !sources.iter().any(|source| is_usable(status, source))
     {
         sources.splice(..0, route::damaged_copies(status, storages, version));
+    }
+    sources
+}
+
+fn is_usable(status: &DatasetStatus, source: &Source) -> bool {
+    !source.has_outage && (source.root.is_some() || status.source_problem().is_none())
+}
+
+/// Like [`sources`], but if none of them is usable, the complete caches of the version come first. Caches themselves
+/// find each other by [`super::cache_routes`].
+#[must_use]
+pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
+    let mut sources = sources(dataset, storages, root);
+    if let Some(status) = &dataset.status
+        && let Some(version) = status.version_of(&root.to_string())
+        && !sources.iter().any(|source| is_usable(status, source))
+    {
+        let cache = |cluster: &String| Source {
+            endpoints: vec![Endpoint::new(Uri::cache(&version.root))],
+            cluster: Some(cluster.clone()),
+            root: Some(version.root.clone()),
+            maybe_shared: false,
+            is_mirror: false,
+            has_outage: false,
+            what: format!("the cache of cluster {cluster}"),
+        };
+        sources.splice(..0, version.cached_in.iter().map(cache));
     }
     sources
 }

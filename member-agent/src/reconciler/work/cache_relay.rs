@@ -5,18 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::backoff::Backoff;
-use fluvial_model::manifest::RelativePath;
 use fluvial_model::protocol::desired::{ServeWork, ServedCache};
 use fluvial_model::protocol::report::{Report, ServeReport};
-use fluvial_transfer::backend::readonly::ReadOnly;
-use fluvial_transfer::records::listing::OpenMount;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::report::WorkError;
 use super::failover;
 use super::tasks::CopyTasks;
 use crate::peers::listener;
-use crate::peers::peer_cache::NodesBackend;
 use crate::state::ledger::Secrets;
 use crate::state::locate;
 
@@ -36,11 +32,7 @@ impl CopyTasks {
     ) -> Result<Report, WorkError> {
         let core = &self.core;
         let sources = match core.pulled(served.root.as_deref()).await? {
-            Some(root) => {
-                let backend = NodesBackend::new(core.env.share.clone(), core.blocks.clone(), &work.dataset, root)
-                    .for_another_cluster(core.env.caches.then(|| self.cache.clone()));
-                vec![OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }]
-            }
+            Some(root) => vec![core.open_cache(&work.dataset, root)],
             None => core.open(&work.dataset, &locate::mounts(&work.sources, secrets, &core.env.transfer)?)?,
         };
         let backends = sources.iter().map(|source| source.backend.clone()).collect();

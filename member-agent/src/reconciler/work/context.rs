@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_engine::NodeCache;
 use fluvial_model::manifest::Root;
 use fluvial_model::protocol::report::Report;
 use fluvial_runtime::Turns;
@@ -36,6 +37,8 @@ pub(crate) struct TaskEnvironment {
     pub is_cluster_agent: bool,
     /// Whether this machine caches data, or leaves caching to the cluster's other nodes.
     pub caches: bool,
+    /// This machine's cache.
+    pub cache: Arc<NodeCache>,
     /// Reads from the caches and the exported folders of the cluster's other nodes.
     pub share: Arc<Sharing>,
     /// The root that host directories are restricted to, if any.

@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_model::place::SourceFolder;
 use fluvial_model::protocol::desired::{DatasetKey, Endpoint, Work};
 use fluvial_model::protocol::preconditions::FolderCheck;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use fluvial_model::tenancy::folders::{self, Found};
-use fluvial_model::uri::{ENGINE_URI, Uri};
+use fluvial_model::uri::{CACHE_PREFIX, ENGINE_URI, Uri};
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::gate::folders::identify;
 use fluvial_transfer::kept::KeptVersion;
@@ -19,6 +20,7 @@ use fluvial_transfer::{Location, SourceMount};
 use super::super::report::WorkError;
 use super::context::Core;
 use crate::machine::engines::EngineBackend;
+use crate::peers::peer_cache::NodesBackend;
 use crate::peers::relay::ExportedBackend;
 use crate::state::blocks;
 
@@ -42,7 +44,17 @@ impl Core {
         Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))
     }
 
+    /// Opens this cluster's cache of a version, whose manifest the agent has because it caches the version.
+    pub(super) fn open_cache(&self, dataset: &DatasetKey, root: Root) -> OpenMount {
+        let backend = NodesBackend::new(self.env.share.clone(), self.blocks.clone(), dataset, root)
+            .for_another_cluster(self.env.caches.then(|| self.env.cache.clone()));
+        OpenMount { path: RelativePath::root(), backend: Arc::new(ReadOnly(backend)) }
+    }
+
     pub(super) fn open_files(&self, dataset: &DatasetKey, mount: &SourceMount) -> Result<OpenMount, WorkError> {
+        if let Some(root) = mount.location.uri.strip_prefix(CACHE_PREFIX) {
+            return Ok(self.open_cache(dataset, root.parse()?));
+        }
         let share = || self.env.share.clone();
         let is_engine = mount.location.uri == ENGINE_URI;
         if is_engine && self.env.caches {

@@ -99,8 +99,6 @@ pub(crate) struct CopyTasks {
     pub(super) handler: AgentHandler,
     /// The tasks that connect to the agents whose caches read through this one.
     pub(super) connecting: Shared<AbortOnDropHandle<()>>,
-    /// The native cache, from which versions are served to other clusters.
-    pub(super) cache: Arc<NodeCache>,
     pub(super) copy_permits: Turns,
     pub(super) description_permits: Turns,
 }
@@ -198,7 +196,6 @@ impl Dispatcher {
             relays,
             handler,
             connecting: Shared::default(),
-            cache: engine.clone(),
             copy_permits: Turns::new(COPIES),
             description_permits: Turns::new(DESCRIPTIONS),
         });

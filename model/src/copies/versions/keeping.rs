@@ -56,6 +56,11 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
             "{NO_COPY}: run `fluvial sync {} --to STORAGE` before the source changes",
             argument(dataset, version)
         )),
+        _ if version.only_cached => Keeping::NotKept(format!(
+            "{NO_COPY}, and only the cache of cluster {} has it: run `fluvial sync {} --to STORAGE`",
+            version.cached_in.join(", "),
+            argument(dataset, version)
+        )),
         _ => Keeping::NotKept(format!("{NO_COPY}, and the source has changed since: only a backup can bring it back")),
     })
 }

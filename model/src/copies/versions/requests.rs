@@ -48,7 +48,7 @@ pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
         current: status.is_some_and(|status| status.version == version.number),
         held: status.and_then(|status| status.rollback.as_ref()).is_some_and(|it| it.version == version.number),
         kept_until: version.restore_point.and_then(|point| point.expiry()),
-        readable: status.is_some_and(is_readable),
+        readable: version.only_cached || status.is_some_and(is_readable),
         incomplete: status.is_some_and(|status| status.lost_file_of(version).is_some()),
         ..VersionInfo::default()
     };
@@ -145,7 +145,9 @@ pub fn roll_back(
     let version = status.resolve_at(reference, now)?;
     let number = version.number;
     let refuse = |why| Err(Refusal::CannotRollBack { number, why });
-    if let Keeping::Pending(why) | Keeping::NotKept(why) = keeping(dataset, version) {
+    if !version.only_cached
+        && let Keeping::Pending(why) | Keeping::NotKept(why) = keeping(dataset, version)
+    {
         return refuse(why);
     }
     if let Some(engine) = status.engines.first() {

@@ -169,7 +169,7 @@ fn cache_work(
                 continue;
             }
         }
-        let (paths, references) = (placed_paths(own), references.iter().cloned().collect());
+        let (paths, references) = (version.paths(), references.iter().cloned().collect());
         versions.push(PinnedVersion {
             on_demand: paths.is_none(),
             paths: paths.unwrap_or_default(),
@@ -178,7 +178,8 @@ fn cache_work(
             ..pin.clone()
         });
     }
-    let paths = placed_paths(&placements);
+    let is_last_copy = desired.versions.values().any(|version| version.is_last_copy && version.pin.root == main.root);
+    let paths = if is_last_copy { Some(Vec::new()) } else { placed_paths(&placements) };
     let is_placed = paths.is_some() || versions.iter().any(|version| !version.on_demand);
     let engine = runtimes::assigned(next, cluster);
     let external = engine.filter(|(_, access)| *access != Access::Cached).map(|(work, _)| ExternalCache {
@@ -298,7 +299,7 @@ fn location_status(
         }
         status
     };
-    let of_version = |DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
+    let of_version = |version @ DesiredVersion { pin, placements, .. }: &DesiredVersion<'_>| {
         // An external engine reports figures for its whole cache, and not for each version.
         let unknown = CacheReport { phase: CachePhase::OnDemand, ..CacheReport::default() };
         let held =
@@ -307,7 +308,7 @@ fn location_status(
             version: Some(pin.number),
             root: Some(pin.root.clone()),
             placements: placements.iter().map(|placement| placement.metadata.name.clone()).collect(),
-            ..version_status(&describe(held, &pin.root, placed_paths(placements).is_none()))
+            ..version_status(&describe(held, &pin.root, version.paths().is_none()))
         }
     };
     let mut status = describe(reported, &work.root, work.on_demand);

@@ -40,6 +40,15 @@ pub(super) struct DesiredVersion<'a> {
     pub is_mounted_by_alias: bool,
     /// No mount, Placement or job asks for the version any more.
     pub is_released: bool,
+    /// No source and no copy has the version, so this cache must keep all of it.
+    pub is_last_copy: bool,
+}
+
+impl DesiredVersion<'_> {
+    /// The paths to prefetch and keep, as [`placed_paths`] gives them.
+    pub(super) fn paths(&self) -> Option<Vec<String>> {
+        if self.is_last_copy { Some(Vec::new()) } else { placed_paths(&self.placements) }
+    }
 }
 
 impl<'a> DesiredCache<'a> {
@@ -130,6 +139,9 @@ pub(super) fn collect<'a>(
         if version.references.insert(pin.number.to_string()) {
             version.is_released = true;
         }
+    }
+    for (cluster, pin) in &pins.last_copies {
+        desired.entry(cluster.clone()).or_default().kept_version(pin).is_last_copy = true;
     }
     for (cluster, _) in routes.claimed().filter(|(_, claimed)| claimed.current) {
         let cache = desired.entry(cluster.to_owned()).or_default();

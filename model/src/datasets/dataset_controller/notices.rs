@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::desired_caches::DesiredCache;
 use super::pins::Pins;
 use super::writes::Refusal;
+use crate::copies::kept;
 use crate::kinds::DatasetStatus;
 use crate::kinds::cachelocation::ClaimProblem;
 use crate::protocol::desired::Notice;
 use crate::reason::Reason;
 
 /// Why a cache holds something that nothing asks for.
-pub(super) const RELEASED: &str = "no Placement asks for it any more: it stays until the pods that use it have ended";
+const RELEASED: &str = "no Placement asks for it any more: it stays until the pods that use it have ended";
 
 fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag)).map(|version| version.number)
@@ -84,7 +85,18 @@ pub(super) fn collect(
         }
     }
     if cache.is_released || (!cache.follows && cache.versions.values().all(|version| version.is_released)) {
-        notices.insert(String::new(), Notice { reason: Reason::NotPlaced, message: RELEASED.to_owned() });
+        let last = cache.versions.values().filter(|version| version.is_last_copy);
+        let last: Vec<String> = last.map(|version| version.pin.root.clone()).collect();
+        let message = if last.is_empty() {
+            RELEASED.to_owned()
+        } else {
+            format!(
+                "no Placement asks for it any more, but the cache keeps the last copy of {}: it stays until it is synced to \
+                 a Storage, or is neither tagged nor current",
+                kept::describe(status, &last)
+            )
+        };
+        notices.insert(String::new(), Notice { reason: Reason::NotPlaced, message });
     }
     notices
 }

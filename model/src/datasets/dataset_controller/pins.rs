@@ -12,7 +12,8 @@ use super::{followed, mountable, runtimes};
 use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
+use crate::kinds::{Cluster, DataProcess, DatasetMount, DatasetStatus, Placement};
+use crate::last_caches;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Fallback, PinnedVersion};
 use crate::protocol::features;
@@ -40,6 +41,8 @@ pub(super) struct Pins<'a> {
     pub jobs: Vec<(&'a str, PinnedVersion)>,
     /// The pins that pods may be using, each with their cluster.
     pub claimed: Vec<(&'a str, PinnedVersion)>,
+    /// The versions that only caches have, each with the cluster that must keep it.
+    pub last_copies: Vec<(String, PinnedVersion)>,
     routes: BTreeMap<(String, u64), Route>,
 }
 
@@ -85,6 +88,14 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
             pins.claimed.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
         }
     }
+    for version in next.status.versions.iter().filter(|it| last_caches::outlives_placement(&next.status, it)) {
+        // A cache that a Placement fills anyway is preferred, so that the others may go.
+        let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
+        if let Some(cluster) = staying.min_by_key(|cluster| !is_placed(inputs, &pins, &next.status, version, cluster)) {
+            in_use.insert(version.number);
+            pins.last_copies.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster.clone(), pin)));
+        }
+    }
     pins.routes = resolver.chosen;
     next.status.placed_versions = placed;
     for version in &mut next.status.versions {
@@ -101,6 +112,17 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
     }
     pins
+}
+
+/// Whether a Placement asks for a version in a cluster.
+fn is_placed(inputs: &Inputs<'_>, pins: &Pins<'_>, status: &DatasetStatus, version: &Version, cluster: &str) -> bool {
+    let mut following = inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty());
+    let is_followed = following.any(|(_, decision)| decision.clusters.iter().any(|chosen| chosen == cluster));
+    let is_pinned = pins
+        .placements
+        .iter()
+        .any(|(_, placed_in, pin)| *placed_in == cluster && pin.as_ref().is_ok_and(|pin| pin.number == version.number));
+    is_pinned || (is_followed && version.number == status.version)
 }
 
 /// The manifest root that a mount shows. A mount keeps the root that it started with, because another manifest of the

@@ -107,10 +107,15 @@ impl<'a> Routes<'a> {
         self.complete.contains_key(version.root.as_str())
     }
 
-    /// Whether some node of the cluster has all files of a version.
+    /// The clusters that report a version as complete on every node.
+    pub(super) fn complete_caches(&self, version: &Version) -> &[&'a str] {
+        self.complete.get(version.root.as_str()).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether some node of the cluster has all files of a version, or had them before its agent restarted.
     pub(super) fn is_fully_cached(&self, version: &Version, cluster: &str) -> bool {
         let held = self.cache_report(cluster).and_then(|report| report.of_root(&version.root));
-        held.is_some_and(|held| held.cached_files == version.files)
+        held.is_some_and(|held| held.cached_files == version.files) || version.cached_in.iter().any(|it| it == cluster)
     }
 
     /// The versions that the pods of each cluster may be using. A cluster that is leaving keeps none.

@@ -51,6 +51,12 @@ pub struct Version {
     /// A mount, Placement or job has pinned the version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_use: bool,
+    /// Up to three clusters whose caches have received all of the version, and are to keep it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cached_in: Vec<String>,
+    /// Only caches have the version: no source and no copy does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_cached: bool,
     /// Set while the copies of a CopyRule keep the version's files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_point: Option<RestorePoint>,

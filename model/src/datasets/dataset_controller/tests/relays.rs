@@ -271,3 +271,26 @@ fn the_claim_of_a_tag_goes_to_the_placed_version_that_has_the_tag() {
         assert_eq!(Vec::from_iter(stalled.map(|(placement, _)| &placement.metadata.name)), [loser]);
     }
 }
+
+// Promise: clusters/last-cache
+#[test]
+fn the_last_cache_keeps_a_version_for_as_long_as_it_has_a_tag() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.placements.clear();
+    world.place_tag("first");
+    world.settle_in_b(&no_pods());
+    world.move_on("2");
+    world.tag(1);
+    world.placements.clear();
+    // An agent that has just restarted reports nothing of what its nodes have.
+    world.add_report("b", "cache", Report::Cache(CacheReport::default()));
+
+    let kept = world.settle_in_b(&no_pods()).unwrap();
+    assert!(kept.root == "1".repeat(64) && !kept.on_demand && kept.is_all_released(), "{kept:?}");
+    let sources = crate::routing::reads::sources_or_caches(&world.dataset, &world.storages, kept.root.parse().unwrap());
+    assert_eq!(Vec::from_iter(sources.iter().map(|source| &source.what)), ["the cache of cluster b"]);
+
+    world.tag(2);
+    assert_eq!(world.settle_in_b(&no_pods()), None);
+    assert!(world.plan().status.versions.iter().all(|version| version.cached_in.is_empty() && !version.only_cached));
+}

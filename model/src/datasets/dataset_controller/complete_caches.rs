@@ -1,0 +1,59 @@
+//! ⑧ Records in each version which caches have all of it, and whether they are its last copies.
+//!
+//! Invariant: a cache counts from its first complete report for as long as it is told to keep the whole version. Later
+//! reports do not withdraw that, because an agent that has just restarted reports an empty cache until its nodes are
+//! back, and the last copy would then be dropped.
+
+use std::collections::BTreeSet;
+
+use super::context::{Inputs, Plan, WorkById};
+use super::routes::Routes;
+use crate::kinds::dataset::history::Version;
+use crate::protocol::desired::{CacheWork, Work};
+use crate::protocol::features;
+use crate::routing::reads;
+
+/// How many caches are recorded for a version. A dataset may be placed in thousands of clusters.
+const MAX_RECORDED: usize = 3;
+
+/// Notes which versions only caches have. This must precede the choice of what the caches keep.
+pub(super) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
+    for version in &mut next.status.versions {
+        let has_other_place = || {
+            version.root.parse().is_ok_and(|root| !reads::sources(&routes.dataset, inputs.storages, root).is_empty())
+        };
+        version.only_cached = !version.cached_in.is_empty() && !has_other_place();
+    }
+}
+
+/// Updates the caches of each version. The assignments must be final.
+pub(super) fn record(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
+    let can_be_read =
+        |cluster: &str| inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::CACHE_SOURCES));
+    for version in &mut next.status.versions {
+        let complete = routes.complete_caches(version);
+        if version.cached_in.is_empty() && complete.is_empty() {
+            continue;
+        }
+        let keeping = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
+            Work::Cache(work) if keeps_all(work, version) && can_be_read(cluster) => Some(cluster.as_str()),
+            _ => None,
+        });
+        let keeping: BTreeSet<&str> = keeping.collect();
+        version.cached_in.retain(|cluster| keeping.contains(cluster.as_str()));
+        for cluster in complete.iter().filter(|cluster| keeping.contains(**cluster)) {
+            if version.cached_in.len() < MAX_RECORDED && !version.cached_in.iter().any(|known| known == cluster) {
+                version.cached_in.push((*cluster).to_owned());
+            }
+        }
+    }
+    find_last_copies(inputs, routes, next);
+}
+
+/// Whether an assignment fetches and keeps every file of a version.
+fn keeps_all(work: &CacheWork, version: &Version) -> bool {
+    let is_whole =
+        |root: &str, on_demand: bool, paths: &[String]| version.has_root(root) && !on_demand && paths.is_empty();
+    is_whole(&work.root, work.on_demand, &work.paths)
+        || work.versions.iter().any(|pinned| is_whole(&pinned.root, pinned.on_demand, &pinned.paths))
+}
