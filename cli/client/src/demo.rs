@@ -93,7 +93,10 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
 
     show.step("the cluster onprem is removed")?;
     let mut reported = Vec::new();
-    cluster::remove(&client, ONPREM, Some(STEP_LIMIT), &mut |line: &str| reported.push(line.to_owned())).await?;
+    cluster::remove(&client, ONPREM, Default::default(), Some(STEP_LIMIT), &mut |line: &str| {
+        reported.push(line.to_owned())
+    })
+    .await?;
     reported.iter().try_for_each(|line| show.note(line))?;
     show.done("its cache is emptied and its certificate revoked")?;
 

@@ -22,7 +22,7 @@ use super::options::Options;
 use super::read::{self, answer};
 use super::state::ApiState;
 use super::write::warn;
-use super::{copies, fleet_keys, protobuf};
+use super::{copies, fleet_keys, last_caches, protobuf};
 
 /// How many objects a namespace deletion removes before responding; the leader removes the rest.
 const MAX_INLINE_DELETES: usize = 200;
@@ -102,6 +102,7 @@ pub async fn delete(
     if admission::is::<Secret>(info) && options.flag("requireUnused")? {
         Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
     }
+    let last_copies = Box::pin(last_caches::check_deletion(state, target, name, options)).await?;
     let is_dataset = admission::is::<Dataset>(info) && !deletion.dry_run && !deletion.orphan;
     let runtimes = if is_dataset { admission::runtimes_of(&state.objects, namespace, name).await? } else { Vec::new() };
     let is_namespace = admission::is::<Namespace>(info);
@@ -129,6 +130,7 @@ pub async fn delete(
         }
     };
     warn(&mut response, &left);
+    warn(&mut response, &last_copies);
     warn(&mut response, &copies::warnings(kept));
     Ok(response)
 }

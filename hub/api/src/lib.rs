@@ -29,6 +29,7 @@ mod grant_warnings;
 pub mod grants;
 mod identities;
 pub mod impersonation;
+mod last_caches;
 mod left_bindings;
 pub mod left_running;
 pub mod namespaces;

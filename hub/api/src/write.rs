@@ -454,6 +454,7 @@ async fn change(
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
         let checked = (state.check_runtimes)(&state.objects, info, &object, Some(&held.object)).await;
         warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+        warnings.extend(Box::pin(super::last_caches::check_edit(state, info, &held.object, &object)).await?);
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&held.object)));
         }

@@ -99,7 +99,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 Target { kind: "cluster", namespace: "", name: &arguments.name, path: &path(&arguments.name)? };
             arguments.copies.apply(&client, target, arguments.timeout).await?;
             let within = (!arguments.no_wait).then_some(arguments.timeout);
-            remove(&client, &arguments.name, within, &mut |line| eprintln!("{line}")).await?;
+            remove(&client, &arguments.name, arguments.copies, within, &mut |line| eprintln!("{line}")).await?;
             let done = if arguments.no_wait { "is being removed" } else { "is removed: its certificates are revoked" };
             output::print(&format!("cluster \"{}\" {done}", arguments.name))
         }
@@ -164,6 +164,7 @@ async fn list<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
 pub(crate) async fn remove(
     client: &Client,
     name: &str,
+    copies: CopyOptions,
     within: Option<Duration>,
     on_progress: &mut impl FnMut(&str),
 ) -> Result<()> {
@@ -175,7 +176,7 @@ pub(crate) async fn remove(
     let storages: Vec<Storage> = list(client, &objects::path(&Storage::INFO, "", None)).await?;
     let storages: Vec<String> =
         storages.into_iter().filter(|s| s.spec.cluster == name).map(|s| s.metadata.name).collect();
-    let left = delete(client, &path).await?;
+    let left = delete(client, &copies.guarded(&path)).await?;
     if !caches.is_empty() {
         let bytes = caches.iter().filter_map(|cache| cache.status.as_ref()).map(|status| status.cached_bytes).sum();
         let many = output::count(caches.len() as u64, "cache", "caches");

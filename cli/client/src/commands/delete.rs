@@ -83,10 +83,10 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
     let (shown, path) = (kind.object(name), kind.one(namespace, name)?);
     let target = Target { kind: &kind.singular, namespace, name, path: &path };
     let request = if arguments.dry_run {
-        format!("{path}?dryRun=All")
+        format!("{}&dryRun=All", arguments.copies.guarded(&path))
     } else {
         arguments.copies.apply(client, target, arguments.timeout).await?;
-        path.clone()
+        arguments.copies.guarded(&path)
     };
     let is_ignored = |error: &anyhow::Error| {
         arguments.ignore_not_found && error.downcast_ref::<Failure>().is_some_and(Failure::is_not_found)

@@ -36,8 +36,8 @@ pub(crate) struct CopyOptions {
     /// First remove the dataset copies that the deletion would leave in Storages. Sources are not touched.
     #[arg(long)]
     remove_copies: bool,
-    /// With --remove-copies: remove a copy even if it is the last one of a restore point.
-    #[arg(long, conflicts_with = "keep_copies")]
+    /// Go on even if a cache has the last copy of a version or, with --remove-copies, a Storage has that of a restore point.
+    #[arg(long)]
     allow_loss: bool,
 }
 
@@ -79,6 +79,11 @@ impl Target<'_> {
 }
 
 impl CopyOptions {
+    /// The path of a deletion that the hub refuses if a version would be lost without the user's consent.
+    pub(crate) fn guarded(self, path: &str) -> String {
+        client::with_query(path, [("allowLoss", if self.allow_loss { "true" } else { "false" })])
+    }
+
     /// Removes the target's copies if requested, and waits up to `timeout` until they are gone.
     ///
     /// # Errors
@@ -100,7 +105,7 @@ impl CopyOptions {
         }
         // Dry-run the deletion first, so that no copy is removed if the hub would refuse it. The hub's warnings that
         // copies stay are not printed, since the copies may yet be removed.
-        let path = &client::with_query(target.path, [("dryRun", "All")]);
+        let path = &format!("{}&dryRun=All", self.guarded(target.path));
         client::open(client, client::Call { method: Method::DELETE, path, content: None, accept: client::JSON })
             .await?;
         if !self.remove_copies && !confirm_removal(&copies).await? {

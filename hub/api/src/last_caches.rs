@@ -1,0 +1,159 @@
+//! ① Asks for consent before the deletion or edit of a Placement, or the removal of a cluster, drops the last bytes of a
+//! version.
+//!
+//! A deletion with `allowLoss=false`, as the command line sends it, is refused. Any other deletion gets a warning, so that
+//! controllers and `kubectl` can still delete what they have made.
+
+use fluvial_base::store::KeyValue;
+use fluvial_hub_core::admission;
+use fluvial_hub_core::objects::visit_all;
+use fluvial_hub_core::path::Target;
+use fluvial_hub_core::status::ApiError;
+use fluvial_kinds::kinds::{Cluster, Dataset, Placement};
+use fluvial_kinds::last_caches;
+use fluvial_kinds::resource::{KindInfo, Resource as _};
+use fluvial_raft::Consistency;
+use serde_json::Value;
+
+use super::options::Options;
+use super::state::ApiState;
+
+/// The maximum number of versions that a message names, because clients limit the size of headers.
+const MAX_NAMED: usize = 10;
+
+/// The versions that only caches have, and that depend on one Placement or cluster.
+#[derive(Default)]
+struct Affected {
+    lost: Vec<String>,
+    /// Those that stay in their cache.
+    kept: Vec<String>,
+}
+
+impl Affected {
+    async fn of_placement(state: &ApiState, placement: &Placement) -> Result<Self, ApiError> {
+        let mut affected = Self::default();
+        if placement.spec.version.is_empty() {
+            return Ok(affected);
+        }
+        visit_datasets(state, &Dataset::INFO.key(&placement.metadata.namespace, ""), |dataset| {
+            let Some(status) = &dataset.status else { return };
+            let Some(version) = last_caches::of_placement(status, &placement.metadata.uid) else { return };
+            let is_kept = last_caches::outlives_placement(status, version);
+            let list = if is_kept { &mut affected.kept } else { &mut affected.lost };
+            list.push(last_caches::name(dataset, version));
+        })
+        .await?;
+        Ok(affected)
+    }
+
+    async fn of_cluster(state: &ApiState, cluster: &str) -> Result<Self, ApiError> {
+        let mut lost = Vec::new();
+        visit_datasets(state, &Dataset::INFO.prefix(), |dataset| {
+            for version in dataset.status.iter().flat_map(|status| last_caches::of_cluster(status, cluster)) {
+                lost.push(format!("{}/{}", dataset.metadata.namespace, last_caches::name(dataset, version)));
+            }
+        })
+        .await?;
+        Ok(Self { lost, kept: Vec::new() })
+    }
+
+    fn kept_warning(&self) -> Option<String> {
+        (!self.kept.is_empty()).then(|| {
+            format!(
+                "the cache keeps the last copy of {}: it stays until it is synced to a Storage, or is neither tagged nor \
+                 current",
+                list(&self.kept)
+            )
+        })
+    }
+}
+
+/// Calls `visit` with each dataset below a key prefix that has a version which only caches have.
+async fn visit_datasets(
+    state: &ApiState,
+    prefix: &str,
+    mut visit: impl FnMut(&Dataset) + Send,
+) -> Result<(), ApiError> {
+    // Decoding every dataset of a large fleet would take seconds.
+    let is_candidate =
+        |item: &&KeyValue| std::str::from_utf8(&item.value).is_ok_and(|json| json.contains("onlyCached"));
+    let page = |page: Vec<KeyValue>| {
+        let datasets = page.iter().filter(is_candidate).filter_map(|item| state.objects.decode::<Dataset>(item).ok());
+        datasets.for_each(|stored| visit(&stored.object));
+    };
+    visit_all(&*state.objects.store, prefix, Consistency::Stale, page).await?;
+    Ok(())
+}
+
+fn list(names: &[String]) -> String {
+    let named = names[..names.len().min(MAX_NAMED)].join(", ");
+    if names.len() > MAX_NAMED { format!("{named} and {} more", names.len() - MAX_NAMED) } else { named }
+}
+
+/// The warnings for a deletion, which must not have begun.
+///
+/// # Errors
+/// If a version would be lost, and the request forbids that.
+pub(super) async fn check_deletion(
+    state: &ApiState,
+    target: &Target,
+    name: &str,
+    options: &Options,
+) -> Result<Vec<String>, ApiError> {
+    let info = &target.kind.info;
+    let affected = if admission::is::<Cluster>(info) {
+        Affected::of_cluster(state, name).await?
+    } else if admission::is::<Placement>(info)
+        && let Some(found) = state.objects.get::<Placement>(target.namespace_text(), name, Consistency::Stale).await?
+    {
+        Affected::of_placement(state, &found.object).await?
+    } else {
+        return Ok(Vec::new());
+    };
+    if affected.lost.is_empty() {
+        return Ok(affected.kept_warning().into_iter().collect());
+    }
+    let (kind, lost) = (info.singular, list(&affected.lost));
+    if options.text("allowLoss").is_some() && !options.flag("allowLoss")? {
+        let message = format!(
+            "{kind} \"{name}\" has the last copy of {lost} in its cache: sync what you need to a Storage, or give it up with \
+             --allow-loss"
+        );
+        return Err(ApiError::NotNow { message });
+    }
+    Ok(affected
+        .kept_warning()
+        .into_iter()
+        .chain([format!("the last copy of {lost} goes with the {kind}'s cache")])
+        .collect())
+}
+
+/// The warning for a change of an object from `old` to `new`.
+///
+/// # Errors
+/// If it is the edit of a Placement that would drop a version's last copy.
+pub(super) async fn check_edit(
+    state: &ApiState,
+    info: &KindInfo,
+    old: &Value,
+    new: &Value,
+) -> Result<Option<String>, ApiError> {
+    if !admission::is::<Placement>(info) {
+        return Ok(None);
+    }
+    let (Ok(old), Ok(new)) = (Placement::from_value(old), Placement::from_value(new)) else { return Ok(None) };
+    if !last_caches::may_release(&old.spec, &new.spec) {
+        return Ok(None);
+    }
+    let affected = Affected::of_placement(state, &old).await?;
+    if affected.lost.is_empty() {
+        return Ok(affected.kept_warning());
+    }
+    let name = &old.metadata.name;
+    let message = format!(
+        "this change would drop the last copy of {}, which placement \"{name}\" has in its cache: tag it or sync it to a \
+         Storage, or give it up with `fluvial delete placement {name} --allow-loss`",
+        list(&affected.lost)
+    );
+    Err(ApiError::NotNow { message })
+}
