@@ -34,8 +34,8 @@ pub(super) async fn removal_warning(state: &ApiState, extensions: &Extensions, c
         names.push(format!("{} not shown", deleted.len() - names.len()));
     }
     Some(format!(
-        "the hub forgets the Datasets of cluster {cluster} that have no copy and no tag, with their history; their \
-         files stay: {}",
+        "the hub forgets the Datasets of cluster {cluster} that have no copy, no tag and no cache elsewhere, with their \
+         history; their files stay: {}",
         names.join(", ")
     ))
 }

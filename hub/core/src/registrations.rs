@@ -2,8 +2,8 @@
 //! them.
 //!
 //! Invariants: the registration record is written atomically with the dataset; a cluster never modifies a dataset that
-//! it did not register, whatever its name; a dataset that has copies or tags survives deregistration, and returns only
-//! to the Dataset that its annotation `fluvial.io/origin` names.
+//! it did not register, whatever its name; a dataset that has copies, tags or a cache in another cluster survives
+//! deregistration, and returns only to the Dataset that its annotation `fluvial.io/origin` names.
 //!
 //! Deliberately absent: caching decisions (`model::dataset_controller`).
 
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use fluvial_base::store::{Compare, KeyValue, Op, Txn, TxnOutcome};
 use fluvial_kinds::field::Path;
-use fluvial_kinds::kinds::{Dataset, Namespace};
+use fluvial_kinds::kinds::{CacheLocation, Dataset, Namespace};
 use fluvial_kinds::meta::TRUSTED;
 use fluvial_kinds::names::NameRule;
 use fluvial_kinds::registration::operation::prefix as operations_prefix;
@@ -264,11 +264,29 @@ impl Registrar<'_> {
         for (record, namespace) in self.gone(&registrations_prefix(self.cluster), &Names::new()).await? {
             let Some(RegistrationRecord { name, uid }) = read(&record) else { continue };
             let found = self.objects.get::<Dataset>(&namespace, &name, Consistency::Stale).await?;
-            if found.is_some_and(|found| found.object.metadata.uid == uid && !outlives_registration(&found.object)) {
+            if let Some(found) = found.filter(|found| found.object.metadata.uid == uid)
+                && !self.stays_on_hub(&found.object).await?
+            {
                 deleted.push((namespace, name));
             }
         }
         Ok(deleted)
+    }
+
+    /// Whether a dataset outlives its registration: it has copies or tags, or another cluster caches it.
+    async fn stays_on_hub(&self, dataset: &Dataset) -> Result<bool, ApiError> {
+        if outlives_registration(dataset) {
+            return Ok(true);
+        }
+        let meta = &dataset.metadata;
+        let prefix = CacheLocation::INFO.key(&meta.namespace, &format!("{}.", meta.name));
+        let mut is_placed = false;
+        visit_all(self.objects.store.as_ref(), &prefix, Consistency::Linearizable, |page| {
+            let mut caches = page.iter().filter_map(|item| self.objects.decode::<CacheLocation>(item).ok());
+            is_placed |= caches.any(|it| it.object.spec.dataset == meta.name && it.object.spec.cluster != self.cluster);
+        })
+        .await?;
+        Ok(is_placed)
     }
 
     /// The records under `prefix` that are not in `names`, with their namespaces.
@@ -286,7 +304,7 @@ impl Registrar<'_> {
         Ok(gone)
     }
 
-    /// Deletes a registered Dataset. If it has copies or tags, it is only detached from its cluster, where it was
+    /// Deletes a registered Dataset. If it [stays](Self::stays_on_hub), it is only detached from its cluster, where it was
     /// called `local_name`.
     async fn deregister(
         &self,
@@ -301,7 +319,7 @@ impl Registrar<'_> {
             else {
                 return Ok(());
             };
-            if !outlives_registration(&dataset) {
+            if !self.stays_on_hub(&dataset).await? {
                 let this = Preconditions { uid: Some(uid.clone()), resource_version: Some(revision.to_string()) };
                 let how = Deletion { preconditions: this, ..Deletion::default() };
                 match delete_object(self.objects, self.clock.now(), &DATASET, namespace, name, &how).await {
@@ -324,7 +342,7 @@ impl Registrar<'_> {
                     self.cluster,
                     namespace,
                     name,
-                    "the dataset has copies or tags, so it stays registered without its cluster"
+                    "the dataset has copies, tags or caches elsewhere, so it stays registered without its cluster"
                 );
                 return Ok(());
             }
