@@ -207,6 +207,8 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
         tasks.spawn(driver.run(cancel.clone()).boxed());
         let holds = nodes.clone().follow_holds(volumes.holds());
         tasks.spawn(cancel.clone().run_until_cancelled_owned(holds).map(drop).boxed());
+        let failed_reads = nodes.clone().follow_failed_reads(volumes.failed_reads());
+        tasks.spawn(cancel.clone().run_until_cancelled_owned(failed_reads).map(drop).boxed());
         let (nodes, written, cancel) = (nodes.clone(), volumes.written(), cancel.clone());
         tasks.spawn(async move { cancel.run_until_cancelled(nodes.follow(written)).await.unwrap_or_default() }.boxed());
     }

@@ -3,6 +3,7 @@
 //! Transient errors, such as an unreachable or overloaded source, are retried for [`SOURCE_TIMEOUT`], so readers block
 //! instead of failing. A mount process's files stay open in the engine until it closes them or disconnects.
 
+mod failed_reads;
 mod failures;
 
 use std::any::Any;
@@ -14,6 +15,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use fluvial_base::cache::FailedRead;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
 use fluvial_base::usage::Consumer;
@@ -29,7 +31,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_seqpacket::UnixSeqpacket;
 
-use self::failures::{INITIAL_RETRY_DELAY, errno, local, with_retries};
+use self::failures::{INITIAL_RETRY_DELAY, errno, failure, local, with_retries};
 use crate::files::SOURCE_TIMEOUT;
 use crate::fs::{MAX_READ_BYTES, Mode};
 use crate::tree::ShownVersion;
@@ -121,6 +123,9 @@ pub struct SlotState {
     pub written: String,
     /// The first file that could not be read from the dataset's sources, and the reason.
     pub unreadable: String,
+    /// A read that has failed recently or is waiting, and when it is forgotten.
+    pub failed_read: Option<FailedRead>,
+    pub failure_expires: Option<Instant>,
     /// The last hold on writes that the mount process has confirmed.
     pub held: Option<String>,
     /// Set once the mount is gone or has failed: the error message, or empty after a clean unmount.
@@ -366,7 +371,9 @@ impl Connection {
         loop {
             tokio::select! {
                 Some(_) = requests.join_next() => {}
+                () = slot.expire_failure() => {}
                 changed = versions.changed() => {
+                    slot.forget_failure_if(|_, _| true);
                     let current = versions.borrow_and_update().last().copied();
                     if let (Ok(()), Some(version)) = (changed, current) {
                         self.write_block_files(&[version]).await;
@@ -514,8 +521,8 @@ impl Connection {
             if error.is_unreadable_source() && self.slot.state.borrow().unreadable.is_empty() {
                 self.slot.state.send_modify(|state| state.unreadable.clone_from(&message));
             }
-            let failure = Failure { errno: errno(&error), message };
-            self.answer(FromAgent::Failed { request, failure }, None).await;
+            failure(&error).into_iter().for_each(|problem| self.slot.record_failure(problem));
+            self.answer(FromAgent::Failed { request, failure: Failure { errno: errno(&error), message } }, None).await;
         }
     }
 
@@ -570,7 +577,7 @@ impl Connection {
                 return open().await;
             }
             let opened = tokio::select! {
-                opened = with_retries(&mut open) => opened,
+                opened = self.retry(&mut open) => opened,
                 _ = unwanted.changed() => continue,
             };
             let current = self.slot.versions.borrow().last().is_some_and(|version| version.shown.root == root);
@@ -583,6 +590,13 @@ impl Connection {
                 opened => return opened,
             }
         }
+    }
+
+    async fn retry<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T, EngineError>
+    where
+        F: Future<Output = Result<T, EngineError>>,
+    {
+        with_retries(attempt, |why| self.slot.record_wait(why)).await
     }
 
     /// Prefetches files. Errors are ignored, and surface on open.
@@ -604,7 +618,7 @@ impl Connection {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
         let complete = match &open.contents {
             None | Some(Contents::Complete(_)) => true,
-            Some(Contents::Filling(_, filling)) => match with_retries(|| filling.fill(offset, length)).await {
+            Some(Contents::Filling(_, filling)) => match self.retry(|| filling.fill(offset, length)).await {
                 Ok(()) => filling.is_complete(),
                 Err(error @ EngineError::TierFailed { .. }) => {
                     tracing::warn!(
@@ -625,7 +639,7 @@ impl Connection {
         let Some(open) = self.open_file(handle) else { return self.lost(request).await };
         let Some(Contents::Uncached(reader)) = &open.contents else { return Err(local("read", nix::libc::EINVAL)) };
         let length = u64::from(length.min(MAX_READ_BYTES));
-        let data = with_retries(|| reader.read(offset, length)).await?;
+        let data = self.retry(|| reader.read(offset, length)).await?;
         let io = |source| EngineError::Io { op: "pass on", file: "contents".to_owned(), source };
         let memory = memfd_create("contents", MFdFlags::MFD_CLOEXEC).map_err(|error| io(error.into()))?;
         let mut file = File::from(memory);

@@ -65,6 +65,8 @@ pub struct CacheClaims {
     pub states: ClaimStates,
     /// The released versions that no pod uses.
     pub unused: ClaimedVersions,
+    /// The last request for a scan on a Dataset that the hub has placed. The cluster's own are registered with theirs.
+    pub rescan_requested: String,
 }
 
 /// The external engines that may run in the cluster.

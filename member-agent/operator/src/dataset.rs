@@ -12,7 +12,7 @@ use fluvial_model::kinds::dataset::EngineStatus;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus, VineyardRuntime};
 use fluvial_model::meta::{Condition, ConditionStatus, set_condition};
 use fluvial_model::protocol::desired::place_id;
-use fluvial_model::protocol::report::{Problem, Reach};
+use fluvial_model::protocol::report::{FailedRead, Problem, Reach};
 use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use jiff::{SignedDuration, Timestamp};
@@ -61,6 +61,7 @@ pub(crate) const SOURCE_CLAIM_MISSING: &str = "SourceClaimMissing";
 pub(crate) const SOURCE_CLAIM_IN_USE: &str = "SourceClaimInUse";
 pub(crate) const EXPORTER_NOT_READY: &str = "ExporterNotReady";
 pub(crate) const NO_RUNTIME: &str = "NoRuntime";
+pub(crate) const SCAN_FAILED: &str = "ScanFailed";
 const NO_ROUTE: &str = "NoRoute";
 const SOURCE_UNREACHABLE: &str = "SourceUnreachable";
 const CACHE_UNAVAILABLE: &str = "CacheUnavailable";
@@ -68,6 +69,7 @@ const FILES_UNREADABLE: &str = "FilesUnreadable";
 const CLAIM_TERMINATING: &str = "ClaimTerminating";
 const CLAIM_REFUSED: &str = "ClaimRefused";
 const CLAIM_IN_USE: &str = "ClaimInUse";
+pub(crate) const READS_FAILING: &str = "ReadsFailing";
 const NOT_PLACED: &str = "NotPlaced";
 
 /// Why a pod or an exporter does not work: a reason and a message for a status.
@@ -420,7 +422,13 @@ fn readiness(inputs: &Inputs<'_>, engine: Option<&EngineStatus>) -> Readiness {
         _ if inputs.is_served() => binding.claim_blocker(name).unwrap_or_else(|| with_bound_claim(inputs)),
         _ if runtime.is_none() && !inputs.is_from_hub() => {
             let message = format!("there is no runtime called \"{name}\", such as a NodeCacheRuntime");
-            Readiness::new(NotBound, NO_RUNTIME, message)
+            // A Dataset that is only copied needs no runtime, so its failed scan matters more.
+            match inputs.dataset_state.and_then(|state| state.problem.as_ref()) {
+                Some(problem) => {
+                    Readiness::new(NotBound, SCAN_FAILED, format!("{}; also, {message}", describe(problem)))
+                }
+                None => Readiness::new(NotBound, NO_RUNTIME, message),
+            }
         }
         Err(refusal @ Refusal::Final(_)) => Readiness::new(Failed, "Refused", refusal.to_string()),
         Err(refusal @ Refusal::Busy(_)) => Readiness::new(NotBound, HUB_BUSY, refusal.to_string()),
@@ -468,6 +476,9 @@ fn with_bound_claim(inputs: &Inputs<'_>) -> Readiness {
     }
     if let Some(readiness) = state.and_then(awaited_route) {
         return readiness;
+    }
+    if let Some(read) = state.and_then(|state| state.cache_report.as_ref()?.failed_read.as_deref()) {
+        return Readiness::new(DatasetPhase::Bound, READS_FAILING, describe_failed_read(read));
     }
     if let Some(cache) = state.and_then(|state| state.cache.as_ref())
         && let Some(notice) = cache.notices.get("")
@@ -552,6 +563,18 @@ fn served_message(dataset: &Dataset, state: Option<&DatasetState>) -> String {
         )
     } else {
         served
+    }
+}
+
+pub(crate) fn describe_failed_read(FailedRead { problem, .. }: &FailedRead) -> String {
+    match problem {
+        Problem { retrying: true, message, .. } => format!("pods wait for files that are not cached: {message}"),
+        Problem { reason: Reason::SourceChanged, message, .. } => {
+            format!(
+                "a pod could not read a file that has changed at the source since its version was listed: {message}"
+            )
+        }
+        Problem { message, .. } => format!("a pod could not read a file: {message}"),
     }
 }
 

@@ -8,8 +8,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use fluvial_model::kinds::dataset::annotations;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{Dataset, DatasetPhase};
+use fluvial_model::manifest::short_hash;
 use fluvial_model::names::NameRule;
 use fluvial_model::protocol::desired::CacheWork;
 use fluvial_model::protocol::report::{ClaimStates, Problem};
@@ -45,7 +47,11 @@ pub(crate) async fn report(context: Arc<Context>) {
         for cache in states.values().filter_map(|state| state.cache.as_ref()) {
             let unused = used.unused(&context, cache).await;
             awaits_pods |= unused != cache.released_claims();
-            by_cache.insert(cache.dataset.cache_id(), CacheClaims { states: finder.states(cache), unused });
+            let rescan_requested = finder.rescan_requested(cache).unwrap_or_default();
+            by_cache.insert(
+                cache.dataset.cache_id(),
+                CacheClaims { states: finder.states(cache), unused, rescan_requested },
+            );
         }
         context.agent.record_claims(by_cache);
         tokio::time::sleep(debounce(started, DEBOUNCE)).await;
@@ -82,6 +88,14 @@ impl<'a> ClaimFinder<'a> {
         let pinned = cache.versions.iter().flat_map(|version| &version.references);
         let pinned = pinned.map(|version| (version.clone(), self.problem(cache, Some(version))));
         pinned.chain([(String::new(), self.problem(cache, None))]).collect()
+    }
+
+    /// A digest of the request for a scan on a placed Dataset. The request itself may be of any length.
+    fn rescan_requested(&self, cache: &CacheWork) -> Option<String> {
+        let key = &cache.dataset;
+        let object = self.context.datasets.get(&reference(&self.context.kind, &key.namespace, &key.name))?;
+        let request = object.annotations().get(annotations::REQUESTED)?;
+        object.labels().contains_key(dataset::FROM_HUB).then(|| short_hash(request, 16))
     }
 
     /// Why pods cannot use a claim. Its Dataset may know a reason even if it is bound, such as an engine that is down.
@@ -202,7 +216,8 @@ fn from_status(dataset: &Dataset) -> Problem {
     if let Some(status) = dataset.status.as_ref().filter(|status| status.phase != DatasetPhase::Bound)
         && let Some(ready) = dataset::ready_condition(status)
     {
-        let needs_user = status.phase == DatasetPhase::Failed || ready.reason == dataset::NO_RUNTIME;
+        let needs_user = status.phase == DatasetPhase::Failed
+            || [dataset::NO_RUNTIME, dataset::SCAN_FAILED].contains(&ready.reason.as_str());
         return Problem { reason: ready.reason.clone().into(), message: ready.message.clone(), retrying: !needs_user };
     }
     pending(format!("the claim \"{}\" is not bound yet", dataset.metadata.name))

@@ -20,7 +20,7 @@ use kube::runtime::controller::Action;
 use crate::agent::NamespacedName;
 use crate::context::{Context, DatasetReference, RETRY, SETTLING, check_again, now, read};
 use crate::dataset::{
-    self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, Readiness, SERVED,
+    self, Binding, ENGINE_NOT_READY, EXPORTER_NOT_READY, HUB_AWAY, HUB_BUSY, LISTING, READS_FAILING, Readiness, SERVED,
     SOURCE_CLAIM_MISSING, SOURCE_UNREADABLE,
 };
 use crate::error::Error;
@@ -148,6 +148,10 @@ fn status(
                     let message = "the referenced Dataset's engine is not ready".to_owned();
                     Readiness::new(source.phase, ENGINE_NOT_READY, message)
                 }
+                READS_FAILING => {
+                    let message = "reads of the referenced Dataset fail or wait: its status says why".to_owned();
+                    Readiness::new(source.phase, READS_FAILING, message)
+                }
                 _ if let Some(notice) = &notice => {
                     Readiness::new(DatasetPhase::Bound, notice.reason.as_str(), notice.message.clone())
                 }
@@ -233,7 +237,13 @@ impl Context {
     fn notice_for(&self, dataset: &Dataset, (namespace, name): &NamespacedName) -> Option<Notice> {
         let version = version_of(dataset)?;
         let states = self.dataset_states();
-        let cache = states.get(&(namespace.clone(), self.hub_name_of(namespace, name)?))?.cache.as_ref()?;
+        let state = states.get(&(namespace.clone(), self.hub_name_of(namespace, name)?))?;
+        let cache = state.cache.as_ref()?;
+        if let Some(read) = state.cache_report.as_ref().and_then(|report| report.failed_read.as_deref())
+            && cache.version(version).is_some_and(|shown| shown.root == read.root || shown.aliases.contains(&read.root))
+        {
+            return Some(Notice { reason: Reason::ReadsFailing, message: dataset::describe_failed_read(read) });
+        }
         // The claim of a tag refers to a version by its number, so only its name has the tag.
         let of_claim = dataset.metadata.name.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix('.'));
         let reference = of_claim.filter(|_| dataset.metadata.labels.contains_key(VERSION_CLAIM)).unwrap_or(version);

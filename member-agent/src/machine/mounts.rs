@@ -87,6 +87,9 @@ pub struct MountState {
 /// has at most one writable volume on a machine.
 pub type VolumeHolds = BTreeMap<String, Option<String>>;
 
+/// The latest failed read of each volume that has one, by the dataset's cache id and the mount's id.
+pub type FailedReads = BTreeMap<(String, String), fluvial_model::protocol::report::FailedRead>;
+
 struct Entry {
     slot: Arc<Slot>,
     state: watch::Receiver<MountState>,

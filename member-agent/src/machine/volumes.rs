@@ -39,7 +39,7 @@ use tokio_util::task::TaskTracker;
 use self::backing::Backing;
 use self::pin::Pin;
 use crate::machine::engines::Engines;
-use crate::machine::mounts::{self, Mounts, VolumeHolds};
+use crate::machine::mounts::{self, FailedReads, Mounts, VolumeHolds};
 use crate::state::blocks::HubLink;
 use crate::state::ledger::{Assignment, Ledger, Secrets};
 use crate::state::stores::Stores;
@@ -146,6 +146,10 @@ impl Volume {
         self.pin.as_ref().map(|pin| format!("@{}", pin.reference)).unwrap_or_default()
     }
 
+    fn failure_key(&self) -> (String, String) {
+        (self.dataset.cache_id(), self.mount.clone())
+    }
+
     /// Whether the driver created this volume in addition to a staged one. The kubelet does not know it, and will not
     /// unstage it.
     fn is_extra(&self) -> bool {
@@ -196,6 +200,7 @@ struct Shared {
     /// A token that changes whenever pods write, by the dataset's cache id.
     written: watch::Sender<BTreeMap<String, String>>,
     holds: watch::Sender<VolumeHolds>,
+    failed_reads: watch::Sender<FailedReads>,
     /// Held while a volume is staged or unstaged.
     staging_lock: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
@@ -240,6 +245,7 @@ impl Volumes {
             changed,
             written,
             holds: watch::Sender::default(),
+            failed_reads: watch::Sender::default(),
             staging_lock,
             tasks,
             cancel,
@@ -412,6 +418,7 @@ impl Volumes {
         Engines::unbind_socket(&volume.dataset.uid, &volume.directory)
             .map_err(|source| mounts::Error::Directory { directory: volume.directory.display().to_string(), source })?;
         self.shared.staged().remove(&volume.directory);
+        self.shared.failed_reads.send_if_modified(|all| all.remove(&volume.failure_key()).is_some());
         if volume.writable {
             self.shared.holds.send_modify(|holds| drop(holds.remove(&volume.dataset.cache_id())));
         }
@@ -423,6 +430,12 @@ impl Volumes {
     #[must_use]
     pub fn written(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.shared.written.subscribe()
+    }
+
+    /// Watches the reads of pods that fail or wait.
+    #[must_use]
+    pub fn failed_reads(&self) -> watch::Receiver<FailedReads> {
+        self.shared.failed_reads.subscribe()
     }
 
     /// Watches the holds that writable volumes have confirmed. A volume appears here before it reads its assignment, so

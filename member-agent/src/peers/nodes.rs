@@ -35,7 +35,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::machine::mounts::VolumeHolds;
+use crate::machine::mounts::{FailedReads, VolumeHolds};
 use crate::machine::platform::kubernetes::Kubernetes;
 use crate::network::denied::Denials;
 use crate::state::blocks::HubLink;
@@ -112,6 +112,8 @@ struct Table {
     own: HashMap<String, (u64, Report)>,
     /// A token that changes whenever local pods write, by the dataset's cache assignment.
     written: BTreeMap<String, String>,
+    /// The reads of local pods that fail or wait.
+    failed_reads: FailedReads,
     /// The results of this agent's probes, by cache assignment.
     reach: HashMap<String, BTreeMap<String, Reach>>,
     /// The holds that this machine's writable volumes have confirmed. `None` if this machine serves no volumes.
@@ -347,6 +349,7 @@ impl Nodes {
             report.claimed = work.claimed(&claims.unused);
         }
         report.claims = Some(claims.states);
+        report.rescan_requested = claims.rescan_requested;
     }
 
     /// Reports a cache again whenever the state of its claims changes.
@@ -406,6 +409,18 @@ impl Nodes {
             let changes = now.into_iter().filter(|(id, text)| before.get(id) != Some(text)).map(|(id, _)| id).collect();
             if let Err(error) = self.remerge_reports(changes).await {
                 tracing::error!(error = &error as &dyn std::error::Error, "failed to record writes by pods");
+            }
+        }
+    }
+
+    /// Reflects the failed reads of local pods in the cluster's reports, until the channel closes.
+    pub async fn follow_failed_reads(self, mut failed: watch::Receiver<FailedReads>) {
+        while failed.changed().await.is_ok() {
+            let now = failed.borrow_and_update().clone();
+            let before = std::mem::replace(&mut self.table().failed_reads, now.clone());
+            let changes = now.keys().chain(before.keys()).filter(|key| now.get(*key) != before.get(*key));
+            if let Err(error) = self.remerge_reports(changes.map(|(id, _)| id.clone()).collect()).await {
+                tracing::error!(error = &error as &dyn std::error::Error, "failed to record a failed read of a pod");
             }
         }
     }
@@ -521,6 +536,8 @@ impl Table {
             _ => None,
         });
         own.written = self.written.get(id).cloned().unwrap_or_default();
+        own.failed_read =
+            self.failed_reads.iter().find(|((of, _), _)| of == id).map(|(_, read)| Box::new(read.clone()));
         own.reach = self.reach.get(id).cloned().unwrap_or_default();
         let mut others = others.peekable();
         if !caches && others.peek().is_some() {

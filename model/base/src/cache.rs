@@ -143,6 +143,12 @@ pub struct CacheReport {
     /// What pods use or may begin to use. The hub keeps it assigned, even if nothing else asks for it any more.
     #[serde(default, skip_serializing_if = "ClaimedVersions::is_empty")]
     pub claimed: ClaimedVersions,
+    /// A read of a pod that has failed in the last minute, or is waiting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_read: Option<Box<FailedRead>>,
+    /// The value of `fluvial.io/rescan-requested` on the cluster's Dataset, if the hub has placed that.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub rescan_requested: String,
     /// The result of the last verification that was requested, once it has ended on all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Box<CacheVerification>>,
@@ -191,6 +197,15 @@ impl CacheVerification {
 /// reference of a pinned version, or empty for the claim that follows the dataset. A claim that is absent has not been
 /// checked yet.
 pub type ClaimStates = BTreeMap<String, Option<Problem>>;
+
+/// A read through a mount that has failed, or has been waiting for long.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedRead {
+    /// The root of the version that the mount shows.
+    pub root: String,
+    /// It counts as retrying while the reader waits.
+    pub problem: Problem,
+}
 
 /// Some of the versions that a cluster's pods get through claims.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -163,6 +163,8 @@ reasons! {
     // Requests that are refused.
     /// A cutover would break a mount of the dataset.
     BreaksMount,
+    /// Reads through a claim fail or wait.
+    ReadsFailing,
     /// A claim cannot switch to another version while pods use it.
     ClaimInUse,
     /// No Placement asks for what a claim shows. It stays only for the pods that use it.

@@ -41,6 +41,7 @@ mod old_agents;
 mod ownership;
 mod pins;
 mod placed_claims;
+mod reader_requests;
 mod removals;
 pub mod rescan;
 mod routes;
@@ -77,6 +78,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     rescan::forget_future_times(&mut next.status, inputs.now);
     versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);
+    reader_requests::record(inputs, &mut next.status);
     runtimes::plan(inputs, &mut next);
     folders::reconcile(inputs.dataset, &mut next.status);
     watches::read_queues(inputs, &mut next, |sources| scanners::in_order(inputs, sources).ok()?.into_iter().next());

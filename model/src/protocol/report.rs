@@ -7,7 +7,7 @@ mod process;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use fluvial_base::cache::{
-    CachePhase, CacheReport, CacheVerification, ClaimStates, ClaimedVersions, Reach, VolumeWriters,
+    CachePhase, CacheReport, CacheVerification, ClaimStates, ClaimedVersions, FailedRead, Reach, VolumeWriters,
 };
 use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
@@ -150,6 +150,7 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             // Hashing keeps the token's length fixed for any number of nodes.
             merged.written = Digest::of(format!("{},{}", merged.written, other.written).as_bytes()).to_string();
         }
+        merged.failed_read = merged.failed_read.or_else(|| other.failed_read.clone());
         merged.nodes.extend(other.nodes.iter().cloned());
         // A node that holds another version or other paths contributes only its space usage, and any failure.
         if other.root != merged.root || other.describes_other_paths(&merged.paths_digest) {

@@ -1,10 +1,15 @@
-//! Retries the requests of a mount, and turns their errors into errno values.
+//! Retries the requests of a mount, and turns their errors into errno values and problems.
 
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 
 use fluvial_base::backoff::Backoff;
+use fluvial_base::causes::chain;
+use fluvial_base::problem::Problem;
+use fluvial_base::reason::Reason;
 use fluvial_engine::EngineError;
+use fluvial_transfer::TransferError;
 use tokio::time::Instant;
 
 use crate::files::SOURCE_TIMEOUT;
@@ -14,24 +19,68 @@ pub(super) const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum retry backoff.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
+/// How long a reader may wait for a source that fails before that is reported.
+const RETRY_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a reader may wait for a source that neither answers nor fails before that is reported.
+const SILENCE_PATIENCE: Duration = Duration::from_secs(20);
+
+/// The problem to report for a request that has failed. `None` for an error that is only the reader's business.
+pub(super) fn failure(error: &EngineError) -> Option<Problem> {
+    let reason = match error {
+        EngineError::NotFound { .. } | EngineError::Superseded { .. } => return None,
+        EngineError::SourceDiffers { .. } | EngineError::DigestMismatch { .. } => Reason::SourceChanged,
+        EngineError::Source { source, .. }
+            if matches!(**source, TransferError::NotFound { .. } | TransferError::Changed { .. }) =>
+        {
+            Reason::SourceChanged
+        }
+        _ => Reason::ReadsFailing,
+    };
+    Some(Problem { reason, message: chain(error), retrying: false })
+}
+
 pub(super) fn local(op: &'static str, errno: i32) -> EngineError {
     EngineError::Io { op, file: "of a mount".to_owned(), source: io::Error::from_raw_os_error(errno) }
 }
 
-/// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`.
-pub(super) async fn with_retries<T, F>(mut attempt: impl FnMut() -> F) -> Result<T, EngineError>
+/// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`. `on_wait` is told why the reader is waiting, once
+/// that has taken long, and gets `None` if such a wait ends well.
+pub(super) async fn with_retries<T, F>(
+    mut attempt: impl FnMut() -> F,
+    on_wait: impl Fn(Option<String>),
+) -> Result<T, EngineError>
 where
     F: Future<Output = Result<T, EngineError>>,
 {
-    let deadline = Instant::now() + SOURCE_TIMEOUT;
+    let started = Instant::now();
+    let deadline = started + SOURCE_TIMEOUT;
+    let mut is_reported = false;
     let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
-        match attempt().await {
+        let mut running = pin!(attempt());
+        let outcome = loop {
+            if let Ok(outcome) = tokio::time::timeout(SILENCE_PATIENCE, &mut running).await {
+                break outcome;
+            }
+            // An error of an earlier attempt says more than this.
+            if !std::mem::replace(&mut is_reported, true) {
+                on_wait(Some(format!("the source has not answered for {} s", SILENCE_PATIENCE.as_secs())));
+            }
+        };
+        match outcome {
             // No retry: the reader falls back to another tier or an uncached read.
             Err(error @ EngineError::TierFailed { .. }) => return Err(error),
             Err(error) if error.is_transient() && Instant::now() < deadline => {
                 tracing::debug!(error = &error as &dyn std::error::Error, "a reader is waiting for its source");
+                if started.elapsed() >= RETRY_PATIENCE {
+                    is_reported = true;
+                    on_wait(Some(chain(&error)));
+                }
                 tokio::time::sleep(backoff.next_delay()).await;
+            }
+            Ok(value) if is_reported => {
+                on_wait(None);
+                return Ok(value);
             }
             ended => return ended,
         }
@@ -51,7 +100,7 @@ pub(super) fn errno(error: &EngineError) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use fluvial_transfer::TransferError;
+    use std::cell::RefCell;
 
     use super::*;
 
@@ -64,7 +113,11 @@ mod tests {
             std::future::ready(Err::<(), _>(error))
         };
         let started = Instant::now();
-        let ended = tokio::time::timeout(Duration::from_secs(330), with_retries(outage)).await;
+        let reported = RefCell::new(Vec::new());
+        let on_wait = |why| reported.borrow_mut().push((started.elapsed().as_secs(), why));
+        let ended = tokio::time::timeout(Duration::from_secs(330), with_retries(outage, on_wait)).await;
+        let (after, why) = reported.take().remove(0);
+        assert!((5..=10).contains(&after) && why.is_some_and(|why| why.contains("a store")), "{after}");
         assert_eq!(errno(&ended.expect("the wait should end").unwrap_err()), nix::libc::EIO);
         assert!(started.elapsed() >= Duration::from_secs(300), "{:?}", started.elapsed());
     }

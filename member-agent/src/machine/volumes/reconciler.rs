@@ -160,6 +160,13 @@ impl VolumeReconciler {
     }
 
     fn publish(&self, state: MountState) {
+        self.shared.failed_reads.send_if_modified(|all| {
+            let before = match state.slot.failed_read.clone() {
+                Some(failed) => all.insert(self.volume.failure_key(), failed),
+                None => all.remove(&self.volume.failure_key()),
+            };
+            before != state.slot.failed_read
+        });
         let written = state.slot.written;
         if self.volume.writable && !written.is_empty() {
             self.shared.written.send_if_modified(|all| {

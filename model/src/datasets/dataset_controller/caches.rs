@@ -339,6 +339,7 @@ fn version_status(held: &CacheLocationStatus) -> VersionCacheStatus {
 /// Converts a cache report received at `now` to a CacheLocation status.
 #[must_use]
 pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStatus {
+    let problem = reported.problem.as_ref().or(reported.failed_read.as_ref().map(|read| &read.problem));
     CacheLocationStatus {
         engine: if reported.engine.is_empty() { NATIVE.to_owned() } else { reported.engine.clone() },
         phase: reported.phase.as_str().to_owned(),
@@ -355,7 +356,7 @@ pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStat
         cached_fraction: fraction(reported.cached_bytes, reported.total_bytes, reported.phase == CachePhase::Ready),
         nodes: reported.nodes.clone(),
         root: Some(reported.root.clone()).filter(|root| !root.is_empty()),
-        message: reported.problem.as_ref().map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
+        message: problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message)),
         reported_time: Some(now),
     }
 }
