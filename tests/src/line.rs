@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -55,6 +55,7 @@ struct Counters {
     connections: AtomicU64,
     to_server: AtomicU64,
     to_client: AtomicU64,
+    is_cut: AtomicBool,
 }
 
 /// The proxy; ends with its connections when dropped.
@@ -83,8 +84,8 @@ impl Line {
                 server.set_nodelay(true)?;
                 let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
                 tokio::try_join!(
-                    carry(from_client, to_server, shape, &wires[0], &counters.to_server),
-                    carry(from_server, to_client, shape, &wires[1], &counters.to_client),
+                    carry(from_client, to_server, shape, &wires[0], &counters.to_server, &counters.is_cut),
+                    carry(from_server, to_client, shape, &wires[1], &counters.to_client, &counters.is_cut),
                 )
             }
         });
@@ -105,9 +106,14 @@ impl Line {
         format!("http://{}", self.server.address)
     }
 
+    /// Drops everything from now on, without closing any connection.
+    pub fn cut(&self) {
+        self.counters.is_cut.store(true, Ordering::Relaxed);
+    }
+
     /// Returns and resets the counts.
     pub fn take_traffic(&self) -> Traffic {
-        let Counters { connections, to_server, to_client } = &*self.counters;
+        let Counters { connections, to_server, to_client, .. } = &*self.counters;
         let [connections, bytes_to_server, bytes_to_client] =
             [connections, to_server, to_client].map(|count| count.swap(0, Ordering::Relaxed));
         Traffic { connections, bytes_to_server, bytes_to_client }
@@ -134,6 +140,7 @@ async fn carry(
     shape: Shape,
     wire: &Wire,
     count: &AtomicU64,
+    is_cut: &AtomicBool,
 ) -> io::Result<()> {
     let (sender, mut under_way) = mpsc::channel(TURNS_UNDER_WAY);
     let send = async move {
@@ -160,9 +167,11 @@ async fn carry(
     let deliver = async {
         while let Some((arrives, bytes)) = under_way.recv().await {
             wait_until(arrives).await;
-            to.write_all(&bytes).await?;
+            if !is_cut.load(Ordering::Relaxed) {
+                to.write_all(&bytes).await?;
+            }
         }
-        to.shutdown().await
+        if is_cut.load(Ordering::Relaxed) { std::future::pending().await } else { to.shutdown().await }
     };
     tokio::try_join!(send, deliver).map(drop)
 }

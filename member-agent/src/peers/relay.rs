@@ -24,6 +24,7 @@ mod connector;
 mod export_request;
 pub mod exported;
 mod frames;
+mod line;
 pub mod reverse;
 pub mod serve;
 pub(crate) mod shared;

@@ -83,6 +83,44 @@ fn an_address_that_leads_nowhere_is_named_and_the_hub_takes_over() {
     });
 }
 
+// Promise: routes/cut
+#[test]
+fn a_copy_moves_to_the_hub_when_the_direct_line_goes_silent() {
+    let mut federation = Federation::start(1, &[]);
+    let address = format!("127.0.0.1:{}", free_port());
+    let line = Line::start(&address, Shape::new(1, 40));
+    let exposed = [format!("--listen={address}"), format!("--public-address={}", line.address())];
+    let source = two_disks_of(&mut federation, [&[&exposed[0], &exposed[1]], &[]]);
+    let api = federation.api.clone();
+    api.begin_migration("over", "tree", "there");
+    api.wait_until("datamigrate", "over", "/status/progress/bytesDone", |bytes| bytes.as_u64() > Some(5 << 20));
+
+    line.cut();
+
+    // This reason shows that the copy has not waited for a new direct connection to time out.
+    api.wait_until("cluster", "b", "/status/unreachablePeers/a", |why| why.to_string().contains("went silent"));
+    api.complete("over");
+    same(&federation, &source);
+}
+
+// Promise: routes/slow-line
+#[test]
+fn a_copy_at_the_lowest_limit_of_a_hub_never_breaks() {
+    let mut federation = Federation::start_with(1, &[], &["--relay-limit=1Mi"]);
+    two_disks(&mut federation, &[]);
+    let api = federation.api.clone();
+    api.begin_migration("over", "tree", "there");
+
+    // This takes a minute, in which a ping that waits behind the data would have expired.
+    wait_for(DEADLINE * 3, "60 MiB", || {
+        let status = api.get("datamigrate", "over").unwrap()["status"].take();
+        assert!(status["problem"].is_null(), "{status}");
+        if status["progress"]["bytesDone"].as_u64() > Some(60 << 20) { Ok(()) } else { Err(status) }
+    });
+    let log = federation.log("member-b");
+    assert!(!log.contains("WARN"), "{log}");
+}
+
 /// Sends each new connection to the next hub, and counts the bytes that agents send.
 async fn balance(listener: TcpListener, hubs: Vec<String>, sent: Arc<AtomicU64>) {
     for hub in hubs.iter().cycle() {

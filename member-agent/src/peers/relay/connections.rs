@@ -14,6 +14,7 @@ use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_transfer::backend::limited::{Limit, Rate};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -23,6 +24,7 @@ use crate::state::memory::CHUNK;
 /// Maximum batches in flight on one connection. Together they exceed Linux's largest default TCP window, 4 MiB.
 const BATCHES_PER_CONNECTION: usize = 6;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(1);
 const MAX_PROBE_DELAY: Duration = Duration::from_secs(60);
 /// Reads are charged to the rate limit before compression, and the bytes saved become credit. This is the most credit
@@ -62,6 +64,7 @@ pub struct Connections {
     turn: AtomicUsize,
     /// Responses so far, on any connection.
     responses: AtomicU64,
+    next_heartbeat: Mutex<Instant>,
     limit: OnceLock<Limit>,
     /// Bytes that were charged to the rate limit but not sent. Later reads use them up first.
     credit: AtomicU64,
@@ -84,6 +87,7 @@ impl Connections {
             serves_batches: OnceCell::new(),
             turn: AtomicUsize::new(0),
             responses: AtomicU64::new(0),
+            next_heartbeat: Mutex::new(Instant::now() + HEARTBEAT_INTERVAL),
             limit: OnceLock::new(),
             credit: AtomicU64::new(0),
             wire_bytes: AtomicU64::new(0),
@@ -149,14 +153,34 @@ impl Connections {
         tokio::pin!(response);
         loop {
             let before = self.responses.load(Ordering::Relaxed);
-            if let Ok(response) = tokio::time::timeout(silence, &mut response).await {
-                self.responses.fetch_add(1, Ordering::Relaxed);
-                return response;
+            let deadline = Instant::now() + silence;
+            while Instant::now() < deadline {
+                let pause = self.send_heartbeats().min(deadline);
+                if let Ok(response) = tokio::time::timeout_at(pause, &mut response).await {
+                    self.responses.fetch_add(1, Ordering::Relaxed);
+                    return response;
+                }
             }
             if self.responses.load(Ordering::Relaxed) == before {
                 return Err(no_answer(silence));
             }
         }
+    }
+
+    /// Makes a small call on each connection if that is due, and returns when it is due again. A serving agent that
+    /// hears nothing sends a ping, and on a slow line it would give up before that ping has got past its own data.
+    fn send_heartbeats(&self) -> Instant {
+        let mut due = self.next_heartbeat.lock().unwrap_or_else(PoisonError::into_inner);
+        if *due <= Instant::now() {
+            *due = Instant::now() + HEARTBEAT_INTERVAL;
+            for client in self.open.clients().iter().filter(|_| self.serves_batches.get() == Some(&true)) {
+                let client = RelayServiceClient::clone(client);
+                let operation = self.operation.clone();
+                let heartbeat = async move { probe(client, &operation).await };
+                fluvial_runtime::spawn(self.closed.clone().run_until_cancelled_owned(heartbeat));
+            }
+        }
+        *due
     }
 
     pub(super) fn limit(&self, rate: Rate) {
@@ -225,7 +249,7 @@ async fn open(client: RelayServiceClient, operation: String, open: Arc<Open>) {
 #[cfg(test)]
 mod tests {
     use fluvial_proto::transport::Connector;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
     use super::*;
     use crate::network::dial;

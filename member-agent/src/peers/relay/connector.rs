@@ -13,12 +13,15 @@ use fluvial_proto::transport::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::connections::Connections;
+use super::line::{self, Line};
 use super::reverse::{CONNECTIONS, Rank, ReverseConnections};
 use crate::network::connect;
 use crate::network::dial::{self, Dialler};
 
 /// How long a direct connection is awaited if the last one failed. It is still tried, since the network may be mended.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pings do not decide when a connection is dead: its [`Line`] does.
+const PING_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl ReverseConnections {
     /// Returns the connections of one operation to the agent that `relay` names. They connect at their first call, and
@@ -33,7 +36,10 @@ impl ReverseConnections {
         operation: &str,
     ) -> Result<Arc<Connections>, connect::Error> {
         let address = if relay.address.is_empty() { None } else { Some(connect::address(&relay.address)?) };
-        let endpoint = dial::endpoint(address.as_deref().unwrap_or(dial::NO_HOST))?;
+        let endpoint = dial::endpoint(address.as_deref().unwrap_or(dial::NO_HOST))?
+            .http2_keep_alive_interval(line::PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            .keep_alive_while_idle(true);
         let connector = Arc::new(PeerConnector {
             awaited: self.clone(),
             dialler: dialler.clone(),
@@ -41,6 +47,8 @@ impl ReverseConnections {
             address,
             operation: operation.to_owned(),
             is_reversed: AtomicBool::new(false),
+            direct_line: self.direct_line(&relay.cluster),
+            hub_line: Line::new(),
         });
         let channel = |rank| {
             let connector = connector.clone();
@@ -65,6 +73,8 @@ struct PeerConnector {
     /// Whether the last connection was a reverse one. The next attempt then waits for a reverse connection without
     /// dialling first.
     is_reversed: AtomicBool,
+    direct_line: Line,
+    hub_line: Line,
 }
 
 impl PeerConnector {
@@ -74,7 +84,8 @@ impl PeerConnector {
             self.awaited.set_direct_failure(cluster, None);
             return self.through_hub().await;
         }
-        let direct = match self.awaited.direct_failure(cluster) {
+        let cut = || self.direct_line.is_cut().then(|| format!("the direct connections to {cluster} went silent"));
+        let direct = match self.awaited.direct_failure(cluster).or_else(cut) {
             Some(earlier) if self.relay.through_hub => {
                 let retried = tokio::time::timeout(RETRY_TIMEOUT, self.directly(rank)).await;
                 retried.unwrap_or_else(|_| Err(io::Error::other(earlier)))
@@ -84,7 +95,7 @@ impl PeerConnector {
         match direct {
             Ok(connection) => {
                 self.awaited.set_direct_failure(cluster, None);
-                Ok(connection)
+                Ok(Box::new(self.direct_line.watch(connection)))
             }
             Err(failure) if self.relay.through_hub => {
                 let spliced = self.through_hub().await;
@@ -120,7 +131,7 @@ impl PeerConnector {
 
     async fn through_hub(&self) -> io::Result<Box<dyn Connection>> {
         match Box::pin(self.dialler.dial_through_hub(&self.relay.cluster, &self.operation)).await {
-            Ok(spliced) => Ok(Box::new(spliced)),
+            Ok(spliced) => Ok(Box::new(self.hub_line.watch(spliced))),
             Err(error) => Err(io::Error::other(format!("connect through a hub: {error}"))),
         }
     }

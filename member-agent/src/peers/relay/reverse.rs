@@ -17,6 +17,8 @@ use fluvial_certs::listen::reverse;
 use tokio::io::DuplexStream;
 use tokio::sync::{oneshot, watch};
 
+use super::line::Line;
+
 /// The number of connections for one operation, whichever side dials. With 4 MiB in flight on each, they carry 2.5
 /// Gbit/s at 150 ms of latency.
 pub const CONNECTIONS: usize = 12;
@@ -42,6 +44,8 @@ pub struct ReverseConnections {
     /// Whether this agent has a port at which it can be dialled.
     pub(crate) port: bool,
     direct_failures: watch::Sender<BTreeMap<String, String>>,
+    /// The direct line to each cluster. All work shares it, so that a copy which starts again knows that it was cut.
+    direct_lines: Arc<Mutex<HashMap<String, Line>>>,
 }
 
 impl Default for ReverseConnections {
@@ -66,7 +70,7 @@ impl ReverseConnections {
     /// Creates an empty registry. Without a port, waiting fails immediately.
     #[must_use]
     pub fn new(port: bool) -> Self {
-        Self { waiting: Arc::default(), port, direct_failures: watch::Sender::default() }
+        Self { waiting: Arc::default(), port, direct_failures: watch::Sender::default(), direct_lines: Arc::default() }
     }
 
     fn all(&self) -> MutexGuard<'_, Waiters> {
@@ -102,6 +106,11 @@ impl ReverseConnections {
     /// The clusters from which this agent last read through a hub, each with the error of the direct connection.
     pub(crate) fn direct_failures(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.direct_failures.subscribe()
+    }
+
+    pub(super) fn direct_line(&self, cluster: &str) -> Line {
+        let mut lines = self.direct_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        lines.entry(cluster.to_owned()).or_insert_with(Line::new).clone()
     }
 
     pub(super) fn direct_failure(&self, cluster: &str) -> Option<String> {
