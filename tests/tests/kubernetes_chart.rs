@@ -106,6 +106,43 @@ fn the_chart_refuses_a_relay_limit_with_which_no_hub_would_start() {
 }
 
 #[test]
+fn the_charts_refuse_other_values_with_which_the_program_would_not_start() {
+    let render = |chart: &str, value: &str| {
+        let arguments = [
+            "template",
+            &deployed(chart),
+            "--set=hub=h,token=t,snapshots.claim=c,snapshots.passwordSecret=p",
+            "--set",
+            value,
+        ];
+        stdout_of(Command::new(bed_bin("helm")).args(arguments).output().unwrap())
+    };
+    for (chart, key, wrong, right) in [
+        (
+            "chart",
+            "tier",
+            &["/cache", "NVME=/c", "SSD=/c:20G", "SSD=/c:0"][..],
+            &["MEM=/c:1Gi", "HDD=/a:b:5:95-90"][..],
+        ),
+        ("chart", "adopt", &["yes", "1"], &["true"]),
+        ("chart", "s3Url", &["s3.example.com"], &["https://s3.example.com"]),
+        ("chart", "publicAddress", &["a.example.com", "a:70000", "http://a:1"], &["[::1]:443"]),
+        ("hub-chart", "trustDomain", &["Example.com", "spiffe://a"], &["example.com"]),
+        ("hub-chart", "publicAddresses", &["{hub.example.com}"], &["{hub.example.com:443}"]),
+        ("hub-chart", "names", &["{hub:7461}", "{https://hub}"], &["{hub.example.com,10.0.0.1,fd00::1}"]),
+        ("hub-chart", "snapshots.keep", &["0"], &["1"]),
+    ] {
+        for value in wrong {
+            let refusal = render(chart, &format!("{key}={value}")).expect_err(value);
+            assert!(refusal.contains(key), "{key}={value}: {refusal}");
+        }
+        for value in right {
+            render(chart, &format!("{key}={value}")).unwrap();
+        }
+    }
+}
+
+#[test]
 fn workload_identity_reaches_both_service_accounts_and_their_pods() {
     let values = r"hub=h,token=t,serviceAccount.annotations.example\.com/role=arn:aws:iam::1:role/r,podLabels.use=true";
     let by_helm = run(Command::new(bed_bin("helm")).args(["template", &deployed("chart"), NAMESPACE, "--set", values]));

@@ -1,4 +1,7 @@
 {{- if and (or .Values.snapshots.claim .Values.snapshots.passwordSecret) (not .Values.snapshots.restore) }}
+{{- if lt (int .Values.snapshots.keep) 1 }}
+{{- fail (printf "snapshots.keep is %v; it must be at least 1" .Values.snapshots.keep) }}
+{{- end }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
