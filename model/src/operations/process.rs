@@ -27,8 +27,8 @@ use self::volumes::Unresolved;
 use crate::datasets::unlisted;
 use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
 use crate::kinds::{
-    ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMountPhase, DatasetMountSpec, DatasetMountStatus,
-    OperationPhase, Progress,
+    Cluster, ClusterState, DataProcess, DataProcessStatus, Dataset, DatasetMountPhase, DatasetMountSpec,
+    DatasetMountStatus, OperationPhase, Progress,
 };
 use crate::operations::dependency;
 use crate::protocol::desired::{DatasetKey, JOB_MOUNTS, ProcessMount, ProcessWork};
@@ -108,6 +108,10 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if known.root.is_none() {
         return wait(status, unlisted::waiting_message(&known));
     }
+    // Waiting would not help: a Secret never leaves its cluster.
+    if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(|named| read_only_refusal(inputs, named)) {
+        return fail(status, Reason::Invalid, &why);
+    }
     let mut refused = Vec::new();
     let eligible = inputs.ranked.iter().filter(|at| spec.cluster.is_empty() || at.cluster == spec.cluster);
     let scope = Scope::of(inputs.grants, &inputs.operation.metadata);
@@ -162,12 +166,21 @@ fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
         return None;
     }
     let name = &candidate.cluster;
+    if let Some(why) = read_only_refusal(inputs, cluster) {
+        return Some(why);
+    }
     let dataset = volumes::first_unplaced(inputs, name)?;
     Some(format!(
         "its pods do not have the dataset {dataset}: place it there with a Placement, as in `fluvial placement create \
          {dataset}-{name} --dataset {dataset} --cluster {name} -n {}`",
         inputs.operation.metadata.namespace
     ))
+}
+
+/// Why the job's pods could not write their results in a cluster.
+fn read_only_refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> {
+    let why = volumes::read_only_results(inputs, &cluster.metadata.name).filter(|_| !runs_jobs_on_hosts(cluster))?;
+    Some(format!("{why}; a job that only reads it can mount it with readOnly, or name a version"))
 }
 
 /// Why the job may not run in a cluster, if it could misuse that cluster's cloud identity.

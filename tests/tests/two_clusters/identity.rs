@@ -20,9 +20,12 @@ pub fn a_job_writes_only_to_the_dataset_that_it_names(fleet: &Fleet) {
         fleet.team.fluvial(&[&job[..], &["--", "sh", "-c", "printf new >/out/file"]].concat())
     };
     let placed = fleet.team.fluvial(&["placement", "create", "twin", "--dataset=twin", "--cluster=b", "--wait"]);
-    for refusal in [placed.unwrap_err(), write_to("twin").unwrap_err()] {
+    let read = ["process", "twin", "--cluster=b", "--image", BUSYBOX, "--wait", "--timeout=90s", "--", "true"];
+    for refusal in [placed.unwrap_err(), fleet.team.fluvial(&read).unwrap_err()] {
         assert!(refusal.contains("another Dataset \"twin\""), "{refusal}");
     }
+    let refusal = write_to("twin").unwrap_err();
+    assert!(refusal.contains("dataset twin is read-only in cluster b"), "{refusal}");
     assert_eq!(run_pod(&fleet.b, "twin", "cat /data/file"), "of b");
     write_to("twin-b").unwrap();
     assert_eq!(run_pod(&fleet.b, "twin", "cat /data/file"), "new");

@@ -132,6 +132,29 @@ fn host_is_assigned_after_mounting_and_stays_assigned_for_the_log() {
     assert_eq!(played.assigned, None);
 }
 
+#[test]
+fn a_job_does_not_start_where_its_volume_for_results_is_read_only() {
+    let secret = json!({ "secretKeyRef": { "name": "keys", "key": "id", "cluster": "home" } });
+    let mount =
+        json!({ "mountPoint": "s3://results", "encryptOptions": [{ "name": "access_key_id", "valueFrom": secret }] });
+    for is_read_only in [false, true] {
+        let mut played = Fixture::new(json!({ "cluster": "pods" }));
+        played.caches.insert(("d".to_owned(), "pods".to_owned()));
+        played.dataset.spec =
+            serde_json::from_value(json!({ "mounts": [mount], "accessModes": ["ReadWriteMany"] })).unwrap();
+        let script = json!({
+            "source": "exit 0", "volumeMounts": [{ "name": "out", "mountPath": "/out", "readOnly": is_read_only }],
+            "volumes": [{ "name": "out", "persistentVolumeClaim": { "claimName": "d" } }],
+        });
+        played.operation.spec.processor = serde_json::from_value(json!({ "script": script })).unwrap();
+
+        let (_, _, message) = played.step();
+
+        assert_eq!(played.assigned.is_some(), is_read_only, "{message}");
+        assert_eq!(message.contains("stays in cluster home"), !is_read_only, "{message}");
+    }
+}
+
 // Promise: processes/location
 #[test]
 fn kubernetes_cluster_is_assigned_only_if_it_caches_the_dataset() {

@@ -113,7 +113,16 @@ pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool
 /// Why a job's pods could not write to a dataset that is writable in another cluster, if that is so.
 pub(super) fn read_only_hint(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
     let spec = &inputs.operation.spec;
-    let claims = spec.claims().into_iter().chain([spec.own_claim()]);
+    first_read_only(inputs, cluster, spec.claims().into_iter().chain([spec.own_claim()]))
+}
+
+/// Like [`read_only_hint`], only for the further volumes, which are where jobs put their results. Most jobs only read their
+/// main dataset, which cannot be marked as read-only.
+pub(super) fn read_only_results(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
+    first_read_only(inputs, cluster, inputs.operation.spec.claims().into_iter())
+}
+
+fn first_read_only(inputs: &Inputs<'_>, cluster: &str, claims: impl Iterator<Item = ClaimedDataset>) -> Option<String> {
     claims.filter(|claim| !claim.read_only && claim.version.is_none()).find_map(|claim| {
         let dataset = inputs.datasets.get(&claim.dataset);
         let dataset = dataset.filter(|it| access(&it.spec.access_modes) == WriteAccess::Many)?;
