@@ -94,8 +94,14 @@ fn describe(column: &PrinterColumn) -> String {
     format!("The value at {}.", column.pointer.trim_start_matches('/').replace('/', "."))
 }
 
+fn find<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
+    let Some((parent, fields)) = pointer.split_once("/*/") else { return object.pointer(pointer) };
+    let mut members = object.pointer(parent)?.as_object()?.values();
+    members.find_map(|member| fields.split('|').find_map(|field| member.get(field)))
+}
+
 fn cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
-    let value = object.pointer(column.pointer).unwrap_or(&Value::Null);
+    let value = find(object, column.pointer).unwrap_or(&Value::Null);
     match (column.kind, value) {
         ("date", Value::String(text)) => match text.parse::<Timestamp>() {
             Ok(time) => json!(age(time, now)),

@@ -126,7 +126,13 @@ fn subresources(kind: &Kind) -> Option<Value> {
 /// A JSON pointer as Kubernetes writes it: `/status/conditions/0/status` is `.status.conditions[0].status`.
 fn json_path(pointer: &str) -> String {
     let step = |part: &str| {
-        if part.bytes().all(|byte| byte.is_ascii_digit()) { format!("[{part}]") } else { format!(".{part}") }
+        if part.bytes().all(|byte| byte.is_ascii_digit()) {
+            format!("[{part}]")
+        } else if part.contains('|') {
+            format!("['{}']", part.replace('|', "','"))
+        } else {
+            format!(".{part}")
+        }
     };
     pointer.trim_start_matches('/').split('/').map(step).collect()
 }

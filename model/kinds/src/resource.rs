@@ -40,7 +40,7 @@ pub struct PrinterColumn {
     pub name: &'static str,
     /// OpenAPI type: `string`, `integer`, `number`, `boolean` or `date`.
     pub kind: &'static str,
-    /// Path into the object, a JSON pointer.
+    /// Path into the object, a JSON pointer. It may end with `/*/A|B`: the first field `A` or `B` of any member.
     pub pointer: &'static str,
     /// With 0 the column is always shown. With a higher value it is shown only with `-o wide`.
     pub priority: i32,

@@ -104,7 +104,17 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             "stopped; data already loaded stays cached",
         );
     }
-    if status.operation.phase == OperationPhase::Executing { running(inputs, status) } else { begin(inputs, status) }
+    if status.operation.phase == OperationPhase::Executing {
+        return running(inputs, status);
+    }
+    let earlier = status.operation.problem.clone();
+    let mut plan = begin(inputs, status);
+    let known = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
+    let is_waiting = plan.status.operation.phase == OperationPhase::Pending;
+    let failed_scan = known.and_then(DatasetStatus::source_problem).filter(|_| is_waiting);
+    plan.status.operation.problem = earlier;
+    plan.status.operation.set_problem(failed_scan.map(|why| (Reason::SourceUnreadable, why)), inputs.now);
+    plan
 }
 
 fn finish(
@@ -304,7 +314,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if !open.is_empty() {
         let names: Vec<&str> = open.iter().map(|load| load.cluster.as_str()).collect();
         let problems = describe(&open);
-        status.operation.message = if problems.is_empty() { format!("in {}", names.join(", ")) } else { problems };
+        // Between two attempts an agent reports no problem, and the message would flicker.
+        let earlier = status.operation.problem.as_ref().map(|problem| problem.message.clone());
+        status.operation.message =
+            if problems.is_empty() { earlier.unwrap_or_else(|| format!("in {}", names.join(", "))) } else { problems };
         return Plan { status, assignments, rescan: None };
     }
     let all: Vec<&ClusterLoad> = status.clusters.iter().collect();

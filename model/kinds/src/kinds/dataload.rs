@@ -164,6 +164,7 @@ impl Resource for DataLoad {
             PrinterColumn { name: "Bytes", kind: "integer", pointer: "/status/progress/bytesDone", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
             PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },
+            PrinterColumn { name: "Reason", kind: "string", pointer: "/status/reason", priority: 0 },
         ],
         secret: false,
     };

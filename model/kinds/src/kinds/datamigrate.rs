@@ -423,7 +423,7 @@ impl Resource for DataMigrate {
             PrinterColumn { name: "Age", kind: "date", pointer: "/metadata/creationTimestamp", priority: 0 },
             PrinterColumn { name: "Duration", kind: "string", pointer: "/status/duration", priority: 0 },
             PrinterColumn { name: "Dataset", kind: "string", pointer: "/spec/from/dataset/name", priority: 0 },
-            PrinterColumn { name: "To", kind: "string", pointer: "/spec/to/storage/name", priority: 0 },
+            PrinterColumn { name: "To", kind: "string", pointer: "/spec/to/*/name|uri", priority: 0 },
             PrinterColumn { name: "Bytes", kind: "integer", pointer: "/status/progress/bytesDone", priority: 0 },
             PrinterColumn { name: "Total", kind: "integer", pointer: "/status/progress/bytesTotal", priority: 0 },
             PrinterColumn { name: "Problem", kind: "string", pointer: "/status/problem/reason", priority: 0 },

@@ -237,3 +237,17 @@ fn a_problem_stays_between_attempts_until_more_is_loaded() {
     assert_eq!(problem_after(report("r1", LoadPhase::Loading, 10)), stuck);
     assert_eq!(problem_after(report("r1", LoadPhase::Loading, 11)), None);
 }
+
+#[test]
+fn the_cause_of_a_wait_stays_between_two_attempts() {
+    let mut world = world();
+    world.step();
+    let problem = Some(Problem { reason: Reason::Unreachable, message: "no answer".into(), retrying: true });
+    world.report("a", LoadReport { problem, ..report("r1", LoadPhase::Loading, 0) });
+    world.step();
+
+    world.report("a", report("r1", LoadPhase::Loading, 0));
+    let status = world.step().status.operation;
+
+    assert_eq!((status.problem.unwrap().reason, status.message.as_str()), (Reason::Unreachable, "a: no answer"));
+}
