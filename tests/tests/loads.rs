@@ -265,3 +265,24 @@ fn removing_a_connected_cluster_empties_its_cache() {
     federation.api.run("cluster remove a");
     Federation::until_cache_is_empty(&federation.member_dir("a"));
 }
+
+// Promise: clusters/partial-load
+#[test]
+fn a_load_that_cannot_fit_evicts_nothing() {
+    let federation = small_cache();
+    let api = &federation.api;
+    for (name, files) in [("kept", 6), ("oversized", 15)] {
+        let source = federation.folder().join(name);
+        fs::create_dir(&source).unwrap();
+        (0..files).for_each(|n| fs::write(source.join(n.to_string()), tree::bytes(files * 100 + n, 100_000)).unwrap());
+        api.path_dataset(name, &source);
+        api.run(&format!("placement create {name} --dataset {name} --cluster a --on-demand --wait"));
+    }
+    api.run("load kept --wait --timeout 60s");
+
+    let failure = api.fluvial(&["load", "oversized", "--wait", "--timeout", "60s"]).unwrap_err();
+
+    assert!(failure.contains("12 files with 1200000 bytes in all"), "{failure}");
+    assert_eq!(files_below(&federation.member_dir("a").join("cache/objects")).len(), 9);
+    assert!(api.kubectl(&["get", "dataloads"]).unwrap().contains("NoSpace"));
+}

@@ -40,6 +40,8 @@ pub struct DatasetState {
     pub cache_report: Option<CacheReport>,
     /// How many of the dataset's worker nodes are connected.
     pub workers: usize,
+    /// The capacity of each of those nodes' caches, by the node's name.
+    pub worker_capacities: BTreeMap<String, u64>,
     /// How many nodes have mounted the dataset for their pods.
     pub mounts: usize,
     /// Why the sources cannot be listed.

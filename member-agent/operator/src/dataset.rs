@@ -355,6 +355,11 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
         }
         let is_native =
             dataset_state.and_then(|dataset_state| dataset_state.cache.as_ref()?.external.as_ref()).is_none();
+        if let Some(capacities) =
+            dataset_state.map(|state| &state.worker_capacities).filter(|it| is_native && !it.is_empty())
+        {
+            status.cache_states.insert("cacheCapacity".to_owned(), fluid_bytes(capacities.values().sum()));
+        }
         if let Some(quota) = runtime.and_then(|runtime| runtime.quota_bytes)
             && is_native
         {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use fluvial_model::caching::peer_cache::{self, Node, WorkerRequirements};
+use fluvial_model::kinds::NodeUsage;
 use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint};
 use fluvial_operator::machines::folder_rule;
 use tokio::sync::watch;
@@ -193,6 +194,14 @@ impl Workers {
         let requirements = self.requirements_of(uid);
         let max = requirements.replicas.unwrap_or(usize::MAX);
         peer_cache::candidates(&self.nodes.borrow(), uid, &requirements).take(max).count()
+    }
+
+    /// The capacity of each worker of a dataset, out of the `usage` of all nodes.
+    #[must_use]
+    pub fn capacities(&self, uid: &str, usage: &[NodeUsage]) -> BTreeMap<String, u64> {
+        let workers: BTreeSet<String> = self.of(uid).into_iter().map(|worker| worker.name).collect();
+        let own = usage.iter().filter(|node| workers.contains(&node.node));
+        own.map(|node| (node.node.clone(), node.media.iter().map(|medium| medium.capacity_bytes).sum())).collect()
     }
 
     /// Whether this node is a worker for the dataset.

@@ -107,8 +107,7 @@ impl Progress {
     async fn end(self, shared: &Arc<Shared>, key: String) -> Result<Loaded, EngineError> {
         let partial = self.without_space.first().map(|(path, _)| {
             let bytes: u64 = self.without_space.iter().map(|(_, bytes)| bytes).sum();
-            let files = self.without_space.len();
-            format!("no room in the cache for {files} files of {bytes} bytes, starting with {path:?}")
+            no_space_message(self.without_space.len(), bytes, path)
         });
         if let Some(message) = partial.clone() {
             with_index(shared, "load", move |inner| {
@@ -124,6 +123,13 @@ impl Progress {
             (None, Some(message)) => Ok(Loaded::Partial(message)),
             (None, None) => Ok(Loaded::Complete),
         }
+    }
+}
+
+pub(super) fn no_space_message(files: usize, bytes: u64, first: &str) -> String {
+    match files {
+        1 => format!("no room in the cache for {first:?}, which has {bytes} bytes"),
+        _ => format!("no room in the cache for {files} files with {bytes} bytes in all, starting with {first:?}"),
     }
 }
 

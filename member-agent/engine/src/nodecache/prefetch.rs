@@ -103,6 +103,8 @@ pub(super) async fn prefetch(
     let mut done = PrefetchProgress { files_total: total.0, bytes_total: total.1, ..PrefetchProgress::default() };
     let (mut first_fault, mut without_space, mut brought) = (None, Vec::new(), 0u64);
     let (mut queue, mut after, mut all) = (VecDeque::new(), Some(String::new()), FuturesUnordered::new());
+    // A load that must fail anyway takes only free space, so that it evicts nothing of other datasets.
+    let mut room = shared.store.room_if_exceeded(most_bytes.map_or(total.1, |most| most.min(total.1)));
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     loop {
         if queue.is_empty()
@@ -120,11 +122,15 @@ pub(super) async fn prefetch(
         while all.len() < PARALLEL_FILES
             && let Some((file, tier)) = queue.pop_front()
         {
-            if most_bytes.is_some_and(|max| brought.saturating_add(file.bytes) > max) {
+            let needed = if tier.is_some() { 0 } else { file.bytes };
+            if most_bytes.is_some_and(|max| brought.saturating_add(file.bytes) > max)
+                || room.is_some_and(|room| needed > room)
+            {
                 without_space.push(SkippedFile { path: file.path, bytes: file.bytes });
                 continue;
             }
             brought += file.bytes;
+            room = room.map(|room| room - needed);
             all.push(run.file(file, tier));
         }
         if all.is_empty() {
@@ -178,8 +184,7 @@ struct SkippedFile {
 fn no_space_message(skipped: &[SkippedFile]) -> Option<String> {
     let path = &skipped.first()?.path;
     let bytes: u64 = skipped.iter().map(|file| file.bytes).sum();
-    let files = skipped.len();
-    Some(format!("no room in the cache for {files} files of {bytes} bytes, starting with {path:?}"))
+    Some(super::fill::no_space_message(skipped.len(), bytes, path))
 }
 
 impl Run {

@@ -653,10 +653,10 @@ impl Agent for Kubernetes {
                     };
                     state.lacks_exporter = claims.any(|uri| exporter(uri).is_none());
                     state.cache = Some(cache.clone());
-                    state.cache_report = match report {
-                        Some(Report::Cache(held)) => Some(held.clone()),
-                        _ => None,
-                    };
+                    if let Some(Report::Cache(held)) = report {
+                        state.worker_capacities = self.workers.capacities(&cache.dataset.uid, &held.nodes);
+                        state.cache_report = Some(held.clone());
+                    }
                 }
                 (Work::Engine(work), report) => {
                     let report = if let Some(Report::Engine(report)) = report { Some(report) } else { None };

@@ -176,6 +176,14 @@ impl Store {
         (0..self.tiers.len()).any(|tier| !is_backing_off(&inner.tier_failure[tier]) && fits(tier))
     }
 
+    /// If `bytes` cannot fit even into an empty cache, how many fit without eviction.
+    pub(in crate::nodecache) fn room_if_exceeded(&self, bytes: u64) -> Option<u64> {
+        let inner = self.lock();
+        let capacity = self.tiers.iter().map(|tier| tier.quota_bytes).fold(0, u64::saturating_add);
+        let room = |tier: usize| self.tiers[tier].high_bytes().saturating_sub(self.used_bytes(&inner, tier));
+        (bytes > capacity).then(|| (0..self.tiers.len()).map(room).fold(0, u64::saturating_add))
+    }
+
     /// Whether any tier is above its high watermark.
     #[cfg(test)]
     pub(in crate::nodecache) fn is_high(&self) -> bool {
