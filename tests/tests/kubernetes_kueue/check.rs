@@ -41,7 +41,7 @@ fn own_and_reference(folder: &Path) -> [Value; 4] {
 }
 
 /// A reference loads its source only if that is shared, and a writable mount loads nothing.
-fn references_and_outputs(cluster: &Api) {
+fn references_and_outputs(cluster: &Api, own: &Path) {
     let loads_of_team = || object(cluster, "/apis/data.fluid.io/v1alpha1/namespaces/team/dataloads")["items"].clone();
     until_check(cluster, "guest", "Retry", "view: the Dataset is not Bound: NotShared");
     assert_eq!(loads_of_team(), json!([]));
@@ -49,6 +49,14 @@ fn references_and_outputs(cluster: &Api) {
     for dataset in ["view", "outputs"] {
         cluster.wait_until("dataset", dataset, "/status/phase", |phase| phase == "Bound");
     }
+
+    // A partition that is newer than the last scan is found, and the datasets of a job are confirmed together.
+    std::fs::create_dir(own.join("today")).unwrap();
+    std::fs::write(own.join("today/rows"), "new").unwrap();
+    create(cluster, &[workload("fresh", &["view/all/today", "images"], &json!({}))]);
+    set_status(cluster, &["fresh"], &reserved("data", 0));
+    until_check(cluster, "fresh", "Ready", "images: loaded by");
+
     set_status(cluster, &["guest", "writer"], &reserved("data", 1));
     until_check(cluster, "guest", "Ready", "view: ");
     assert_eq!(loads_of_team()[0]["spec"]["dataset"]["name"], "own");
@@ -136,7 +144,7 @@ pub fn run(bed: &mut Bed) {
     until_check(cluster, "again", "Ready", "images: cached");
     assert_eq!(loads(cluster).len(), before);
 
-    references_and_outputs(cluster);
+    references_and_outputs(cluster, &bed.federation.folder().join("own"));
 
     for name in ["no-quota", "foreign"] {
         assert_eq!(object(cluster, &workload_path(name))["status"]["admissionChecks"][0]["message"], "", "{name}");

@@ -168,7 +168,9 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
         .unwrap();
     let typo = submit(&warm.cluster, "typo", "images", "tarin");
     until(&warm.cluster, &workload_path(&typo), |workload| workload["spec"]["active"] == false);
-    until_event(&warm.cluster, &typo, "DatasetsNotCached", "TargetNotFound");
+    for object in [typo.as_str(), "typo"] {
+        until_event(&warm.cluster, object, "DatasetsNotCached", "TargetNotFound");
+    }
 
     // The manager's Job goes to the worker with half of its dataset, which loads the rest first.
     let train = submit(&manager, "train", "images", "");

@@ -39,6 +39,8 @@ struct Wait {
     /// The value of [`admission::progress`], and when it last changed.
     progress: (u64, Instant),
     joined: Joined,
+    /// All its datasets were cached once, and are now loaded together to prove that they still are.
+    is_confirming: bool,
     written: Option<Instant>,
     /// After an error, the Workload is not reconciled again before this time.
     resume: Instant,
@@ -93,7 +95,14 @@ impl Controller {
             let mut before = std::mem::take(&mut waits);
             for waiting in self.workloads.waiting() {
                 let (key, now) = (waiting.key(), Instant::now());
-                let new = || Wait { since: now, progress: (0, now), joined: Joined::new(), written: None, resume: now };
+                let new = || Wait {
+                    since: now,
+                    progress: (0, now),
+                    joined: Joined::new(),
+                    is_confirming: false,
+                    written: None,
+                    resume: now,
+                };
                 let mut wait = before.remove(&key).unwrap_or_else(new);
                 if wait.resume <= now
                     && let Err(error) = self.reconcile(&waiting, &mut wait).await
@@ -133,23 +142,52 @@ impl Controller {
         Ok(())
     }
 
-    async fn reconcile(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<(), Error> {
-        let (claims, mut findings) = (Vec::from_iter(waiting.workload.claims_to_load()), Vec::new());
-        for (name, claim) in claims {
-            let found =
-                match self.claims.need(&self.context, (waiting.namespace().to_owned(), name.clone()), claim).await {
-                    Ok(Need::Nothing) => continue,
-                    Ok(Need::Known(finding)) => Ok(finding),
-                    Ok(Need::Load(spec)) => self.loads.follow(&self.context, *spec, &mut wait.joined).await,
-                    Err(error) => Err(error),
-                };
+    /// The state of each claim that belongs to a dataset. This starts the loads that are needed and can succeed.
+    async fn findings<'a>(&mut self, waiting: &'a Waiting, wait: &mut Wait) -> Vec<(&'a str, Finding)> {
+        let mut needs = Vec::new();
+        for (name, claim) in Vec::from_iter(waiting.workload.claims_to_load()) {
+            let need = self.claims.need(&self.context, (waiting.namespace().to_owned(), name.clone()), claim).await;
+            needs.push((name.as_str(), need));
+        }
+        let demands = needs.iter().filter_map(|(name, need)| match need {
+            Ok(Need::Files(files)) => Some((*name, files.demand.clone()?)),
+            _ => None,
+        });
+        let demands: Vec<_> = demands.collect();
+        if let Some((why, (name, _))) = admission::lack_of_room(&demands).zip(demands.first()) {
+            return vec![(name, Finding::Failed(why, 0))];
+        }
+        let mut findings = Vec::new();
+        for (name, need) in needs {
+            let found = match need {
+                Ok(Need::Nothing) => continue,
+                Ok(Need::Known(finding)) => Ok(finding),
+                Ok(Need::Files(files)) if files.are_cached && !wait.is_confirming => {
+                    Ok(Finding::Done("cached".to_owned()))
+                }
+                Ok(Need::Files(files)) => self.loads.follow(&self.context, files.load, &mut wait.joined).await,
+                Err(error) => Err(error),
+            };
             let finding = found.unwrap_or_else(|error| {
                 wait.resume = Instant::now() + RETRY;
                 error
                     .refusal()
                     .map_or_else(|| Finding::Waiting(format!("cannot {}", chain(&error)), 0), Finding::Missing)
             });
-            findings.push((name.as_str(), finding));
+            findings.push((name, finding));
+        }
+        findings
+    }
+
+    async fn reconcile(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<(), Error> {
+        let mut findings = self.findings(waiting, wait).await;
+        // One dataset's load may have evicted another of the Workload, which the reports show only later. So all are
+        // loaded once more, together: that costs little if they are still there.
+        let has_loaded = !wait.joined.is_empty() && findings.iter().all(|(_, it)| matches!(it, Finding::Done(_)));
+        if has_loaded && findings.len() > 1 && !wait.is_confirming {
+            wait.is_confirming = true;
+            wait.joined.clear();
+            findings = self.findings(waiting, wait).await;
         }
         let progress = admission::progress(&findings);
         if progress != wait.progress.0 {

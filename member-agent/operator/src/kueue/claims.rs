@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fluvial_model::datasets::dataset_controller::writes::{self, WriteAccess};
 use fluvial_model::engines::holds_objects;
-use fluvial_model::fleet::kueue::admission::{self, Finding};
+use fluvial_model::fleet::kueue::admission::{self, Demand, Finding};
 use fluvial_model::fleet::kueue::workload::Claim;
 use fluvial_model::kinds::datamigrate::DatasetRef;
 use fluvial_model::kinds::dataset::reference::split_reference;
@@ -24,15 +24,24 @@ use crate::shared::{refers_to, version_of};
 /// How long the API server's answer about a claim is reused.
 const LOOKUP_TTL: Duration = Duration::from_secs(5);
 /// The reasons for which a Dataset stays unbound until a user creates or changes another object.
-const NEEDS_USER: [&str; 3] = ["NoRuntime", "NotShared", "VersionNotPlaced"];
+const NEEDS_USER: [&str; 4] = ["NoRuntime", "ScanFailed", "NotShared", "VersionNotPlaced"];
 
 /// What a claim needs before its pods start.
 pub(super) enum Need {
     /// The claim does not belong to a dataset.
     Nothing,
-    /// The outcome is known without a load: either no load would help, or none is necessary.
+    /// The outcome is known without a load: no load would help, or none is possible.
     Known(Finding),
-    Load(Box<DataLoadSpec>),
+    Files(Box<Files>),
+}
+
+/// Files that must be in the cache.
+pub(super) struct Files {
+    pub load: DataLoadSpec,
+    /// The last report shows that the load would fetch nothing.
+    pub are_cached: bool,
+    /// The room that they need, if that is known.
+    pub demand: Option<Demand>,
 }
 
 /// What a claim is bound to.
@@ -93,19 +102,24 @@ fn need_of(context: &Context, source: NamespacedName, version: Option<&str>, cla
     if cache.external.as_ref().is_some_and(|external| holds_objects(&external.engine)) {
         return done("its engine has no files to load");
     }
-    if state
-        .cache_report
-        .as_ref()
-        .is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers))
-    {
-        return done("cached");
-    }
-    Need::Load(Box::new(DataLoadSpec {
+    let report = state.cache_report.as_ref();
+    let are_cached = report.is_some_and(|report| admission::is_cached(cache, version.as_ref(), report, state.workers));
+    let target = admission::targets(paths);
+    let root = version.as_ref().map_or(&cache.root, |version| &version.root);
+    // Only the size of a whole version is known beforehand, and an external engine has its own space.
+    let is_whole = target.is_empty() && cache.external.is_none() && cache.paths.is_empty();
+    let demand = report.and_then(|report| report.of_root(root)).filter(|_| is_whole).map(|held| Demand {
+        root: root.clone(),
+        bytes: held.total_bytes,
+        workers: state.worker_capacities.clone(),
+    });
+    let load = DataLoadSpec {
         dataset: DatasetRef { name, namespace, ..DatasetRef::default() },
         version: version.map(|version| version.number.to_string()).unwrap_or_default(),
-        target: admission::targets(paths),
+        target,
         ..DataLoadSpec::default()
-    }))
+    };
+    Need::Files(Box::new(Files { load, are_cached, demand }))
 }
 
 async fn look_up(context: &Context, (namespace, name): &NamespacedName) -> Result<Volume, Error> {

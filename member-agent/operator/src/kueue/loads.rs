@@ -9,6 +9,7 @@ use std::time::Duration;
 use fluvial_model::fleet::kueue::admission::Finding;
 use fluvial_model::kinds::{CommonSpec, DataLoad, DataLoadSpec, OperationKind, OperationStatus};
 use fluvial_model::manifest::short_hash;
+use fluvial_model::reason::Reason;
 use fluvial_model::resource::Resource as _;
 use kube::ResourceExt as _;
 use kube::api::{Api, DynamicObject, PostParams};
@@ -61,19 +62,34 @@ impl Loads {
         true
     }
 
-    /// Returns the state of a Workload's load of `spec`. A Workload without one joins an unfinished load, or else
-    /// starts a new one.
+    /// Returns the state of a Workload's load of `spec`. A path that the last scan has not seen may have been uploaded
+    /// since, so its load is repeated once after a new scan.
     pub(super) async fn follow(
         &mut self,
         context: &Context,
         spec: DataLoadSpec,
         joined: &mut Joined,
     ) -> Result<Finding, Error> {
+        let (finding, reason) = self.join(context, spec.clone(), joined).await?;
+        if reason != Reason::TargetNotFound || !spec.version.is_empty() {
+            return Ok(finding);
+        }
+        Ok(self.join(context, DataLoadSpec { load_metadata: true, ..spec }, joined).await?.0)
+    }
+
+    /// Returns the state and the reason of a load. A Workload without one joins an unfinished load, or else starts a new
+    /// one.
+    async fn join(
+        &mut self,
+        context: &Context,
+        spec: DataLoadSpec,
+        joined: &mut Joined,
+    ) -> Result<(Finding, Reason), Error> {
         let (namespace, digest) = (spec.dataset.namespace.clone(), short_hash(&serde_json::to_string(&spec)?, 32));
         let own = joined.get(&digest);
         // Remember that the load is done, because its object may expire while the Workload waits for another load.
         if let Some((_, done @ Finding::Done(_))) = own {
-            return Ok(done.clone());
+            return Ok((done.clone(), Reason::Loaded));
         }
         let loads = self.0.entry((namespace, digest.clone())).or_default();
         let own = loads.iter().position(|load| own.is_some_and(|(name, _)| *name == load.name));
@@ -88,7 +104,7 @@ impl Loads {
         let Load { name, status, .. } = &loads[position];
         let finding = Finding::of_load(name, status);
         joined.insert(digest, (name.clone(), finding.clone()));
-        Ok(finding)
+        Ok((finding, status.reason.clone()))
     }
 }
 

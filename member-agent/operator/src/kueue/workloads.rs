@@ -7,6 +7,7 @@ use fluvial_model::causes::chain;
 use fluvial_model::fleet::kueue::workload::{Check, Workload};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::runtime::events::{Event, EventType, Recorder};
 use kube::runtime::watcher;
@@ -134,11 +135,23 @@ impl Workloads {
     pub async fn record(&self, waiting: &Waiting, type_: EventType, reason: &str, message: &str) {
         let note = Some(message[..message.floor_char_boundary(EVENT_BYTES)].to_owned());
         let event = Event { type_, reason: reason.to_owned(), note, action: "Admit".to_owned(), secondary: None };
-        // Use a new recorder each time, because a recorder that is reused would count a new message as a repetition of
-        // the first.
-        let recorder = Recorder::new(self.client.clone(), MANAGER.to_owned().into());
-        if let Err(error) = recorder.publish(&event, &waiting.object.object_ref(&kind("Workload"))).await {
-            tracing::warn!(name = waiting.object.name_any(), reason, error = chain(&error), "cannot record an event");
+        let workload = waiting.object.object_ref(&kind("Workload"));
+        // People look at their Job, and seldom at its Workload.
+        let owners = waiting.object.owner_references().iter().map(|owner| ObjectReference {
+            api_version: Some(owner.api_version.clone()),
+            kind: Some(owner.kind.clone()),
+            namespace: workload.namespace.clone(),
+            name: Some(owner.name.clone()),
+            uid: Some(owner.uid.clone()),
+            ..ObjectReference::default()
+        });
+        for object in Vec::from_iter(owners.take(1)).iter().chain([&workload]) {
+            // Use a new recorder each time, because a recorder that is reused would count a new message as a repetition
+            // of the first.
+            let recorder = Recorder::new(self.client.clone(), MANAGER.to_owned().into());
+            if let Err(error) = recorder.publish(&event, object).await {
+                tracing::warn!(name = object.name, reason, error = chain(&error), "cannot record an event");
+            }
         }
     }
 }

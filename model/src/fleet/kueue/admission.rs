@@ -3,7 +3,7 @@
 //! Invariants: `Ready` needs a complete load or a cache report for every dataset; a Workload that makes no progress
 //! gives its quota back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::workload::SKIP_LOAD;
@@ -61,7 +61,13 @@ impl Finding {
             OperationPhase::Failed => match reason {
                 Reason::NoSpace => failed(&skip, MAX_RETRIES_FOR_SPACE),
                 Reason::Unsupported => failed(&skip, 0),
-                Reason::TargetNotFound | Reason::Invalid | Reason::NoSuchVersion | Reason::VersionGone => failed("", 0),
+                Reason::TargetNotFound => {
+                    // The rest of the message is advice for somebody who has written a DataLoad.
+                    let missing =
+                        message.split_once(": correct the path").map_or(message.as_str(), |(missing, _)| missing);
+                    Self::Failed(format!("{reason}: {missing}: correct the subPath"), 0)
+                }
+                Reason::Invalid | Reason::NoSuchVersion | Reason::VersionGone => failed("", 0),
                 _ => failed("", MAX_RETRIES),
             },
             phase => {
@@ -101,6 +107,37 @@ pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &Ca
         // The report has the figures of the fullest node, so it proves a complete cache only if there is one worker.
         CachePhase::OnDemand => workers == 1 && held.total_files > 0 && held.cached_files == held.total_files,
         _ => false,
+    })
+}
+
+/// The room that one dataset of a Workload needs on each of its workers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Demand {
+    /// The root of the version. Claims that show the same one share their cache.
+    pub root: String,
+    pub bytes: u64,
+    /// The capacity of each worker, by its name.
+    pub workers: BTreeMap<String, u64>,
+}
+
+/// Why the datasets of a Workload cannot be cached at the same time, if they cannot. Each would otherwise evict the other.
+#[must_use]
+pub fn lack_of_room(demands: &[(&str, Demand)]) -> Option<String> {
+    let workers: BTreeMap<&String, &u64> = demands.iter().flat_map(|(_, demand)| &demand.workers).collect();
+    workers.into_iter().find_map(|(node, capacity)| {
+        let on_node = demands.iter().filter(|(_, demand)| demand.workers.contains_key(node));
+        let by_root: BTreeMap<&String, _> = on_node.map(|(claim, demand)| (&demand.root, (*claim, demand.bytes))).collect();
+        let bytes = by_root.values().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
+        let claims: BTreeSet<&str> = by_root.values().map(|(claim, _)| *claim).collect();
+        (bytes > *capacity).then(|| {
+            format!(
+                "NoSpace: the cache of node {node} holds {}, and {} would take {}; to run without a load, name a claim in \
+                 the pod annotation {SKIP_LOAD}",
+                human_bytes(*capacity),
+                Vec::from_iter(claims).join(" and "),
+                human_bytes(bytes)
+            )
+        })
     })
 }
 
@@ -186,6 +223,20 @@ mod tests {
 
     fn load(phase: OperationPhase, reason: &str) -> Finding {
         Finding::of_load("l", &OperationStatus { phase, reason: reason.into(), ..OperationStatus::default() })
+    }
+
+    // Promise: kubernetes/fit-together
+    #[test]
+    fn datasets_must_fit_together_on_each_node_that_they_share() {
+        let demand = |root: &str, node: &str| Demand {
+            root: root.to_owned(),
+            bytes: 70 << 20,
+            workers: [(node.to_owned(), 100 << 20)].into(),
+        };
+        let refusal = lack_of_room(&[("p", demand("1", "n1")), ("q", demand("2", "n1"))]).unwrap();
+        assert!(refusal.contains("node n1") && refusal.contains("p and q would take 140"), "{refusal}");
+        assert_eq!(lack_of_room(&[("p", demand("1", "n1")), ("q", demand("2", "n2"))]), None);
+        assert_eq!(lack_of_room(&[("p", demand("1", "n1")), ("p.1", demand("1", "n1"))]), None);
     }
 
     // Promise: kubernetes/ready
