@@ -110,6 +110,22 @@ impl Network {
         }
     }
 
+    /// Drops what arrives from the other network, and what goes there.
+    #[track_caller]
+    pub fn drop_public_packets(&self, machine: usize) {
+        let rules = "add table inet cut; \
+                     add chain inet cut inbound { type filter hook prerouting priority -400; }; \
+                     add chain inet cut outbound { type filter hook postrouting priority 400; }; \
+                     add rule inet cut inbound iifname wan drop; add rule inet cut outbound oifname wan drop";
+        self.inside(machine, "nft", &[rules]);
+    }
+
+    /// Undoes [`Self::drop_public_packets`].
+    #[track_caller]
+    pub fn pass_public_packets(&self, machine: usize) {
+        self.inside(machine, "nft", &["delete table inet cut"]);
+    }
+
     /// The only address that another network can reach, after [`Self::connect_public_addresses`].
     pub fn public_address(&self) -> String {
         self.address(PUBLIC)

@@ -24,6 +24,15 @@ pub struct Site {
     pub cluster: Cluster,
 }
 
+/// A site that cannot reach the other one for as long as this lives.
+pub struct Cut<'a>(&'a Site);
+
+impl Drop for Cut<'_> {
+    fn drop(&mut self) {
+        self.0.cluster.network.pass_public_packets(NODE);
+    }
+}
+
 impl Site {
     /// Starts both clusters.
     #[track_caller]
@@ -42,6 +51,13 @@ impl Site {
         let store = Minio::start_on(&cluster.network, machine);
         let balancer = Balancer::start(cluster.api.clone(), cluster.network.public_address());
         Self { _balancer: balancer, store, node, cluster }
+    }
+
+    /// Drops all packets between the two clusters, until the result is dropped.
+    #[track_caller]
+    pub fn cut_off(&self) -> Cut<'_> {
+        self.cluster.network.drop_public_packets(NODE);
+        Cut(self)
     }
 
     /// The folder in which the test finds the files of a claim's [volume](Self::volume).

@@ -221,6 +221,41 @@ pub fn run_pod(site: &Site, claim: &str, script: &str) -> String {
     output
 }
 
+/// Runs kubectl in the team's namespace.
+#[track_caller]
+pub fn kubectl(site: &Site, line: &str) -> String {
+    let arguments: Vec<&str> = ["--namespace", TEAM].into_iter().chain(line.split(' ')).collect();
+    site.cluster.kubectl(&arguments).unwrap()
+}
+
+/// Starts an idle pod of the team that has the claim at `/data`, and waits until it runs.
+#[track_caller]
+pub fn start_pod(site: &Site, name: &str, claim: &str) {
+    let mut pod = with_claim(name, claim, "sleep 3000");
+    pod["metadata"]["namespace"] = TEAM.into();
+    site.cluster.create(&pod.to_string()).unwrap();
+    kubectl(site, &format!("wait pod/{name} --for=condition=Ready --timeout=90s"));
+}
+
+/// The reason of the condition `Ready` of one of the team's Datasets.
+#[track_caller]
+pub fn ready_reason(site: &Site, dataset: &str) -> String {
+    kubectl(
+        site,
+        &format!(r#"get dataset {dataset} --output=jsonpath={{.status.conditions[?(@.type=="Ready")].reason}}"#),
+    )
+}
+
+/// Deletes the pod of a cluster's agent, with all that the agent knows, and waits for the next one.
+#[track_caller]
+pub fn replace_agent(site: &Site) {
+    let pods = kubectl(site, "get pods --namespace=fluvial-system --output=name");
+    for pod in pods.lines().filter(|pod| pod.starts_with("pod/fluvial-member")) {
+        kubectl(site, &format!("delete {pod} --namespace=fluvial-system --grace-period=1"));
+    }
+    kubectl(site, "rollout status deployment/fluvial-member --namespace=fluvial-system --timeout=90s");
+}
+
 /// A file's SHA-256, as `sha256sum` prints it.
 pub fn digest_of(file: &Path) -> String {
     let output = stdout_of(Command::new("sha256sum").arg(file).output().unwrap()).unwrap();

@@ -56,10 +56,20 @@ pub fn a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster(fleet: &Flee
     };
     until("the copy", &|status| status["homes"][0]["state"] == "Ready");
 
+    claim_dataset(&fleet.a, "atlas", "placed in b");
+    fleet.place_in_b("atlas");
+
     admin("cluster remove a").unwrap();
     claim_dataset(&fleet.b, "ledger", "other files of b");
     let refusal = admin(&format!("dataset rescan ledger -n {TEAM}")).unwrap_err();
     assert!(refusal.contains("belongs to cluster a"), "{refusal}");
     until("the outage", &|status| status["sourceAbsence"].is_object());
     assert_eq!(admin(&format!("dataset cat ledger file -n {TEAM}")).unwrap(), "of a");
+
+    // A dataset without a copy or a tag lives on in the cache of b.
+    assert_eq!(run_pod(&fleet.b, "atlas", "cat /data/file"), "placed in b");
+    assert_eq!(admin(&format!("dataset cat atlas file -n {TEAM}")).unwrap(), "placed in b");
+    admin(&format!("sync atlas --to=vault --wait --timeout=90s -n {TEAM}")).unwrap();
+    let key = store.keys("vault").into_iter().find(|key| key.ends_with("atlas/file")).unwrap();
+    assert_eq!(store.get_object("vault", &key), b"placed in b");
 }

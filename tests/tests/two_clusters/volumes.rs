@@ -5,22 +5,15 @@ use std::path::Path;
 
 use fluvial_tests::federation::DEADLINE;
 use fluvial_tests::kubernetes::Site;
-use fluvial_tests::kubernetes::reader::with_claim;
 use fluvial_tests::owners::{assert_same, fill, shell_in};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-use super::fleet::{Fleet, TEAM, apply, bind_dataset, claim_dataset, until_status};
+use super::fleet::{Fleet, TEAM, apply, bind_dataset, claim_dataset, kubectl, run_pod, start_pod, until_status};
 use crate::sync::run;
 
 const GUIDE: &str = "docs/guides/move-a-volume.md";
-
-#[track_caller]
-fn kubectl(site: &Site, line: &str) -> String {
-    let arguments: Vec<&str> = ["--namespace", TEAM].into_iter().chain(line.split(' ')).collect();
-    site.cluster.kubectl(&arguments).unwrap()
-}
 
 #[track_caller]
 fn until_no_pod_writes(site: &Site) {
@@ -159,10 +152,7 @@ pub fn fluids_migration_fills_a_claim_in_a_restricted_namespace(fleet: &Fleet) {
 
 /// Starts a pod that is named after its claim, and waits until it runs.
 fn start_application(site: &Site, claim: &str) {
-    let mut pod = with_claim(claim, claim, "sleep 1000");
-    pod["metadata"]["namespace"] = TEAM.into();
-    site.cluster.create(&pod.to_string()).unwrap();
-    kubectl(site, &format!("wait pod/{claim} --for=condition=Ready --timeout=60s"));
+    start_pod(site, claim, claim);
 }
 
 pub fn an_exporter_gives_way_to_the_application_and_to_deletion(fleet: &Fleet) {
@@ -197,4 +187,31 @@ pub fn an_exporter_gives_way_to_the_application_and_to_deletion(fleet: &Fleet) {
     wait_for(DEADLINE, "the exporter to return", || fleet.team.fluvial(&["dataset", "rescan", "database"]));
     kubectl(site, "delete pvc alone --timeout=60s");
     until_reason("SourceClaimMissing");
+}
+
+pub fn all_claims_of_a_stateful_set_move(fleet: &Fleet) {
+    let claims = ["data-shop-0", "data-shop-1"];
+    for claim in claims {
+        let folder = fleet.a.claim(TEAM, claim);
+        shell_in(&folder, &format!("echo {claim} > file; chown 7:8 file"));
+        kubectl(&fleet.a, &format!("label pvc {claim} app=shop"));
+        fleet.b.volume(TEAM, claim);
+    }
+    kubectl(&fleet.b, &format!("annotate namespace {TEAM} --overwrite fluvial.io/keep-owners=true"));
+
+    fleet.follow_page(GUIDE, "All claims of a StatefulSet");
+
+    for claim in claims {
+        assert_same(&fleet.a.files_of(TEAM, claim), &fleet.b.files_of(TEAM, claim));
+    }
+}
+
+pub fn the_results_of_a_job_go_home(fleet: &Fleet) {
+    let home = fleet.a.claim(TEAM, "archive-disk");
+    fleet.b.claim(TEAM, "results-disk");
+    run_pod(&fleet.b, "results-disk", "echo 0.97 > /data/accuracy");
+
+    fleet.follow_guide("Send results home");
+
+    assert_eq!(fs::read_to_string(home.join("run-1/accuracy")).unwrap(), "0.97\n");
 }
