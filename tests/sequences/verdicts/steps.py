@@ -339,6 +339,8 @@ class Verify(Step):
         damaged = [path for path in changed_contents(copied, target) if path in copied]
         # A verification need not check the keys that fit no folder, but may find one that really differs.
         unchecked = {row.path for row in outcome.rows if row.reason in ("Missing", "Different")} - copied.keys()
+        # A marker that was all of its directory is reported as that directory.
+        unchecked |= {f"{path}/" for path in unchecked}
         damaged += [path for path in changed_contents(pair.source_entries, target) if path in unchecked]
         # Files without digests are not read (docs/semantics/sync.md, "Copies by the store").
         require(not (damaged and pair.has_server_side_copies))
