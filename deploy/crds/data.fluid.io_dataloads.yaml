@@ -1120,5 +1120,8 @@ spec:
     - name: Problem
       type: string
       jsonPath: .status.problem.reason
+    - name: Reason
+      type: string
+      jsonPath: .status.reason
     subresources:
       status: {}

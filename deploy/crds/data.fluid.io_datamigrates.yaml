@@ -2655,7 +2655,7 @@ spec:
       jsonPath: .spec.from.dataset.name
     - name: To
       type: string
-      jsonPath: .spec.to.storage.name
+      jsonPath: .spec.to.*['name','uri']
     - name: Bytes
       type: integer
       jsonPath: .status.progress.bytesDone

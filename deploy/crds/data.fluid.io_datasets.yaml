@@ -395,6 +395,14 @@ spec:
                     inUse:
                       description: A mount, Placement or job has pinned the version.
                       type: boolean
+                    cachedIn:
+                      description: Up to three clusters whose caches have received all of the version, and are to keep it.
+                      type: array
+                      items:
+                        type: string
+                    onlyCached:
+                      description: 'Only caches have the version: no source and no copy does.'
+                      type: boolean
                     restorePoint:
                       description: Set while the copies of a CopyRule keep the version's files.
                       type: object
@@ -586,6 +594,11 @@ spec:
               rescanHandled:
                 type: string
                 description: The last handled value of the annotation `fluvial.io/rescan-requested`.
+              readerRequests:
+                type: array
+                items:
+                  type: string
+                description: The requests for a scan that the clusters with a cache are making, and that have been counted.
               sourceChanges:
                 type: integer
                 format: int64
@@ -1331,6 +1344,27 @@ spec:
                       type: string
                   x-kubernetes-preserve-unknown-fields: true
                 description: The latest copies that were dropped from the catalog without removing their files, newest first.
+              syncedClaims:
+                type: array
+                items:
+                  description: A claim that the dataset has been synced into. It is no copy, since its application goes on to change it.
+                  type: object
+                  properties:
+                    cluster:
+                      type: string
+                    uri:
+                      type: string
+                    root:
+                      description: The manifest of the files that the last finished pass has left in the claim.
+                      type: string
+                    writer:
+                      description: The agent's process that may have written further files since then.
+                      type: string
+                    mayHaveLeftovers:
+                      description: Such a process has ended, so files that look foreign may be those of an unfinished pass.
+                      type: boolean
+                  x-kubernetes-preserve-unknown-fields: true
+                description: The latest PersistentVolumeClaims that the dataset was synced into, newest first.
               sourceAbsence:
                 type: object
                 properties:
