@@ -1,5 +1,5 @@
-//! ① Asks for consent before the deletion or edit of a Placement, or the removal of a cluster, drops the last bytes of a
-//! version.
+//! ① Asks for consent before the last bytes of a version go with a cache: because a Placement is edited, or because a
+//! Placement, dataset, namespace or cluster is deleted.
 //!
 //! A deletion with `allowLoss=false`, as the command line sends it, is refused. Any other deletion gets a warning, so that
 //! controllers and `kubectl` can still delete what they have made.
@@ -9,7 +9,7 @@ use fluvial_hub_core::admission;
 use fluvial_hub_core::objects::visit_all;
 use fluvial_hub_core::path::Target;
 use fluvial_hub_core::status::ApiError;
-use fluvial_kinds::kinds::{Cluster, Dataset, Placement};
+use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Placement};
 use fluvial_kinds::last_caches;
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use fluvial_raft::Consistency;
@@ -21,7 +21,7 @@ use super::state::ApiState;
 /// The maximum number of versions that a message names, because clients limit the size of headers.
 const MAX_NAMED: usize = 10;
 
-/// The versions that only caches have, and that depend on one Placement or cluster.
+/// The versions that only caches have, and that depend on one object.
 #[derive(Default)]
 struct Affected {
     lost: Vec<String>,
@@ -57,11 +57,24 @@ impl Affected {
         Ok(Self { lost, kept: Vec::new() })
     }
 
+    /// For the datasets of a namespace, or only for the one with this name.
+    async fn of_datasets(state: &ApiState, namespace: &str, name: Option<&str>) -> Result<Self, ApiError> {
+        let mut lost = Vec::new();
+        visit_datasets(state, &Dataset::INFO.key(namespace, name.unwrap_or_default()), |dataset| {
+            if name.is_none_or(|name| name == dataset.metadata.name) {
+                let versions = dataset.status.iter().flat_map(|status| &status.versions);
+                lost.extend(versions.filter(|it| it.only_cached).map(|version| last_caches::name(dataset, version)));
+            }
+        })
+        .await?;
+        Ok(Self { lost, kept: Vec::new() })
+    }
+
     fn kept_warning(&self) -> Option<String> {
         (!self.kept.is_empty()).then(|| {
             format!(
-                "the cache keeps the last copy of {}: it stays until it is synced to a Storage, or is neither tagged nor \
-                 current",
+                "the cache keeps the last copy of {}: it stays until it is synced to a Storage, loses its tags, or its \
+                 dataset is deleted",
                 list(&self.kept)
             )
         })
@@ -103,6 +116,10 @@ pub(super) async fn check_deletion(
     let info = &target.kind.info;
     let affected = if admission::is::<Cluster>(info) {
         Affected::of_cluster(state, name).await?
+    } else if admission::is::<Namespace>(info) {
+        Affected::of_datasets(state, name, None).await?
+    } else if admission::is::<Dataset>(info) {
+        Affected::of_datasets(state, target.namespace_text(), Some(name)).await?
     } else if admission::is::<Placement>(info)
         && let Some(found) = state.objects.get::<Placement>(target.namespace_text(), name, Consistency::Stale).await?
     {
@@ -116,15 +133,15 @@ pub(super) async fn check_deletion(
     let (kind, lost) = (info.singular, list(&affected.lost));
     if options.text("allowLoss").is_some() && !options.flag("allowLoss")? {
         let message = format!(
-            "{kind} \"{name}\" has the last copy of {lost} in its cache: sync what you need to a Storage, or give it up with \
-             --allow-loss"
+            "a cache has the last copy of {lost}, which would go with the {kind} \"{name}\": sync what you need to a \
+             Storage, or give it up with --allow-loss"
         );
         return Err(ApiError::NotNow { message });
     }
     Ok(affected
         .kept_warning()
         .into_iter()
-        .chain([format!("the last copy of {lost} goes with the {kind}'s cache")])
+        .chain([format!("the last copy of {lost} was in a cache, and goes with the {kind}")])
         .collect())
 }
 

@@ -52,6 +52,7 @@ pub fn the_last_cache_of_a_version_is_read_and_dropped_only_with_consent(fleet: 
     let edit =
         fleet.team.kubectl(&["patch", "placement", "first-map", "--type=merge", r#"--patch={"spec":{"version":"2"}}"#]);
     assert!(edit.as_ref().is_err_and(|refusal| refusal.contains("last copy of maps@1")), "{edit:?}");
+    team("delete dataset maps", 1, "has the last copy of maps@1");
     run(&fleet.admin, "cluster remove b", 1, "vision/maps@1");
 
     let rescued = fleet.a.claim(TEAM, "rescued");
@@ -62,7 +63,7 @@ pub fn the_last_cache_of_a_version_is_read_and_dropped_only_with_consent(fleet: 
     team("dataset rollback maps@1", 0, "");
     until_pods_read(&fleet.a, "maps", "the first map");
     team("dataset rollback maps --release", 0, "");
-    team("delete placement first-map --allow-loss", 0, "the last copy of maps@1 goes");
+    team("delete placement first-map --allow-loss", 0, "the last copy of maps@1 was in a cache");
 }
 
 #[track_caller]

@@ -92,7 +92,7 @@ pub(super) fn collect(
         } else {
             format!(
                 "no Placement asks for it any more, but the cache keeps the last copy of {}: it stays until it is synced to \
-                 a Storage, or is neither tagged nor current",
+                 a Storage, loses its tags, or the dataset is deleted",
                 kept::describe(status, &last)
             )
         };
