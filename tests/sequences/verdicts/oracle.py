@@ -356,10 +356,12 @@ class Pass:
         # selected, and a key fails beside a kept directory even if the target has it.
         refused = {row.path for row in self.outcome.rows if row.reason == "Refused"}
         is_blocked = any(as_reported(path).removesuffix("/") in refused and self._may_lack(path) for path in self.wanted)
+        # A directory whose name is not UTF-8 is not listed, so it is unknown whether a filter selects anything in it.
+        is_unlisted = any(path.endswith("/") and not is_text(path) for path in self.now.source)
         causes = {
             "": options.selection.is_ambiguous or (self.command == "rule" and bool(self.pair.foreign)),
             "Incomplete": bool(lacking) or is_blocked or not all(map(fits_a_folder, self.wanted)),
-            "LeftOut": bool(lacking) and not options.has("--allow-left-out"),
+            "LeftOut": (bool(lacking) or is_unlisted) and not options.has("--allow-left-out"),
             "TooManyDeletions": len(extra) > (options.max_delete or 0) and not options.has("--no-delete"),
             "ForeignFiles": options.has("--keep-foreign") and bool(self.pair.foreign),
             "SourceChanging": bool(self.written),
