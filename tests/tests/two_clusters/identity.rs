@@ -6,7 +6,9 @@ use fluvial_tests::minio::Minio;
 use fluvial_tests::wait::wait_for;
 use serde_json::{Value, json};
 
-use super::fleet::{Fleet, TEAM, bind_dataset, claim_dataset, private_bucket, run_pod};
+use super::fleet::{
+    Fleet, TEAM, bind_dataset, claim_dataset, kubectl, private_bucket, run_pod, start_pod, until_status,
+};
 
 pub fn a_job_writes_only_to_the_dataset_that_it_names(fleet: &Fleet) {
     for (site, text) in [(&fleet.a, "of a"), (&fleet.b, "of b")] {
@@ -58,6 +60,12 @@ pub fn a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster(fleet: &Flee
 
     claim_dataset(&fleet.a, "atlas", "placed in b");
     fleet.place_in_b("atlas");
+    let folder = claim_dataset(&fleet.a, "scenes", "read on demand");
+    std::fs::write(folder.join("unread"), vec![7; 3 << 20]).unwrap();
+    admin(&format!("dataset rescan scenes --wait -n {TEAM}")).unwrap();
+    admin(&format!("placement create scenes --dataset=scenes --cluster=b --on-demand --wait -n {TEAM}")).unwrap();
+    start_pod(&fleet.b, "scenes", "scenes");
+    kubectl(&fleet.b, "exec scenes -- cat /data/file");
 
     admin("cluster remove a").unwrap();
     claim_dataset(&fleet.b, "ledger", "other files of b");
@@ -65,6 +73,12 @@ pub fn a_claim_of_b_does_not_replace_the_claim_of_a_removed_cluster(fleet: &Flee
     assert!(refusal.contains("belongs to cluster a"), "{refusal}");
     until("the outage", &|status| status["sourceAbsence"].is_object());
     assert_eq!(admin(&format!("dataset cat ledger file -n {TEAM}")).unwrap(), "of a");
+
+    // What is only partly cached keeps its claim, and its Dataset says what is missing.
+    until_status(&fleet.b, "datasets", "scenes", |it| {
+        it["conditions"].to_string().contains("not cached cannot be read")
+    });
+    assert_eq!(run_pod(&fleet.b, "scenes", "cat /data/file"), "read on demand");
 
     // A dataset without a copy or a tag lives on in the cache of b.
     assert_eq!(run_pod(&fleet.b, "atlas", "cat /data/file"), "placed in b");

@@ -64,10 +64,11 @@ pub(super) fn find(
     };
     // Later versions exist after a rollback, and are not wanted.
     let found = status.versions.iter().rev().filter(|version| version.number <= status.version).find_map(reachable);
-    // The pods of a dataset that has lost its sources keep what is cached, even if that is not everything.
+    // The pods of a dataset that loses its cluster or its sources keep what is cached, even if that is not everything.
+    let is_leaving = |source: &Source| source.cluster.as_ref().is_some_and(|owner| !routes.stays(owner));
     let in_pods = || {
         let is_claimed = routes.claimed().any(|(name, claimed)| name == cluster && claimed.current);
-        (sources.is_empty() && is_claimed).then(|| Followed {
+        (sources.iter().all(is_leaving) && is_claimed).then(|| Followed {
             number: status.version,
             root,
             is_digested: status.digested,
