@@ -14,7 +14,7 @@ use fluvial_model::kinds::{Dataset, DatasetPhase};
 use fluvial_model::manifest::short_hash;
 use fluvial_model::names::NameRule;
 use fluvial_model::protocol::desired::CacheWork;
-use fluvial_model::protocol::report::{ClaimStates, Problem};
+use fluvial_model::protocol::report::{ClaimStates, Problem, numbered_claim};
 use fluvial_model::reason::Reason;
 use kube::ResourceExt as _;
 use kube::runtime::reflector::ObjectRef;
@@ -85,9 +85,15 @@ impl<'a> ClaimFinder<'a> {
     }
 
     fn states(&self, cache: &CacheWork) -> ClaimStates {
-        let pinned = cache.versions.iter().flat_map(|version| &version.references);
-        let pinned = pinned.map(|version| (version.clone(), self.problem(cache, Some(version))));
-        pinned.chain([(String::new(), self.problem(cache, None))]).collect()
+        let mut states = ClaimStates::from([(String::new(), self.problem(cache, None))]);
+        for version in &cache.versions {
+            for reference in &version.references {
+                let problem = self.problem(cache, Some(reference));
+                states.insert(numbered_claim(reference, version.number), problem.clone());
+                states.insert(reference.clone(), problem);
+            }
+        }
+        states
     }
 
     /// A digest of the request for a scan on a placed Dataset. The request itself may be of any length.

@@ -195,8 +195,14 @@ impl CacheVerification {
 
 /// For each PersistentVolumeClaim of a dataset, why pods cannot mount it, or `None` if they can. The key is the
 /// reference of a pinned version, or empty for the claim that follows the dataset. A claim that is absent has not been
-/// checked yet.
+/// checked yet. Each reference is also there under its [`numbered_claim`].
 pub type ClaimStates = BTreeMap<String, Option<Problem>>;
+
+/// The key in [`ClaimStates`] that also says which version a reference stood for when its claim was checked.
+#[must_use]
+pub fn numbered_claim(reference: &str, number: u64) -> String {
+    format!("{reference}@{number}")
+}
 
 /// A read through a mount that has failed, or has been waiting for long.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

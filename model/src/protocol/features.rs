@@ -98,7 +98,8 @@ pub const MOUNT_OWNERS: &str = "mount-owners";
 /// The option `file_name` of a source, and `#` in the prefix of a bucket.
 pub const FILE_NAMES: &str = "file-names";
 
-/// A cache's fields `released` and `notices`, which are left empty for an agent without this feature.
+/// A cache's fields `released` and `notices`, which are left empty for an agent without this feature, and the
+/// numbers of versions in its report on claims.
 pub const RELEASED_CACHES: &str = "released-caches";
 
 /// A cluster's cache as the source of a copy or a read.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use fluvial_base::cache::{
     CachePhase, CacheReport, CacheVerification, ClaimStates, ClaimedVersions, FailedRead, Reach, VolumeWriters,
+    numbered_claim,
 };
 use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;

@@ -1,13 +1,20 @@
 //! ⑧ Records in each CacheLocation which of the claims that Placements ask for cannot be mounted by pods.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::context::{Inputs, Plan, key};
+use super::context::{Inputs, Plan, WorkById, key};
 use crate::kinds::cachelocation::ClaimProblem;
-use crate::protocol::report::{CacheReport, ClaimStates, Report};
+use crate::protocol::desired::Work;
+use crate::protocol::features;
+use crate::protocol::report::{CacheReport, Problem, Report, numbered_claim};
 use crate::reason::Reason;
 
 pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
+    let caches = next.assignments.iter().filter_map(|(cluster, WorkById(work))| match work {
+        Work::Cache(work) => Some((cluster, work)),
+        _ => None,
+    });
+    let assigned: BTreeMap<_, _> = caches.collect();
     for location in &mut next.cache_locations {
         let cluster = &location.spec.cluster;
         let stored = inputs.reports.get(&(cluster.clone(), key(inputs.dataset).cache_id()));
@@ -19,13 +26,20 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             // The claim that follows the dataset is always included. A new Placement for it would otherwise look ready
             // until this status is written again.
             versions.insert("");
-            status.claim_problems.extend(versions.into_iter().filter_map(|version| problem(claims, version)));
+            // The report may be about the version that a tag's claim was for until now.
+            let is_numbered =
+                inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELEASED_CACHES));
+            let work = assigned.get(cluster).filter(|_| is_numbered);
+            for version in versions {
+                let pinned = work.and_then(|work| work.version(version));
+                let key = pinned.map_or_else(|| version.to_owned(), |pinned| numbered_claim(version, pinned.number));
+                status.claim_problems.extend(problem(claims.get(&key), version));
+            }
         }
     }
 }
 
-fn problem(claims: &ClaimStates, version: &str) -> Option<ClaimProblem> {
-    let state = claims.get(version);
+fn problem(state: Option<&Option<Problem>>, version: &str) -> Option<ClaimProblem> {
     let version = version.to_owned();
     let Some(checked) = state else {
         let message = "its claim is being created".to_owned();

@@ -294,3 +294,17 @@ fn the_last_cache_keeps_a_version_for_as_long_as_it_has_a_tag() {
     assert_eq!(world.settle_in_b(&no_pods()), None);
     assert!(world.plan().status.versions.iter().all(|version| version.cached_in.is_empty() && !version.only_cached));
 }
+
+// Promise: kubernetes/moved-tag
+#[test]
+fn a_placement_does_not_trust_a_report_on_the_earlier_claim_of_its_tag() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.placements.clear();
+    world.move_on("2");
+    world.place_tag("second");
+    for (checked, is_ready) in [("best@1", false), ("best@2", true)] {
+        let claims = Some(["", "best", checked].map(|key| (key.to_owned(), None)).into());
+        world.add_report("b", "cache", Report::Cache(CacheReport { claims, ..CacheReport::default() }));
+        assert_eq!(world.status_in("b").claim_problem(&world.placements[0].0).is_none(), is_ready, "{checked}");
+    }
+}
