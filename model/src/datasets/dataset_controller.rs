@@ -92,6 +92,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     descriptions::plan(inputs, &mut next);
     let routes = routes::Routes::new(inputs, &next);
     complete_caches::find_last_copies(inputs, &routes, &mut next);
+    complete_caches::confirm_sources(inputs, &routes, &mut next);
     let pins = pins::resolve(inputs, &routes, &mut next);
     caches::plan(inputs, &routes, &pins, &mut next);
     mounts::plan(inputs, &routes, &pins, &mut next);

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use super::context::{Inputs, Plan, WorkById};
 use super::routes::Routes;
+use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::history::Version;
 use crate::protocol::desired::{CacheWork, Work};
 use crate::protocol::features;
@@ -24,6 +25,43 @@ pub(super) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &
         };
         version.only_cached = !version.cached_in.is_empty() && !has_other_place();
     }
+}
+
+/// Asks for a scan before a tagged version loses its last cache, if nothing but the sources has it. They may have changed
+/// since they were listed, and the cache would then be the last copy.
+pub(super) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
+    let status = &mut next.status;
+    for version in &mut status.versions {
+        let is_at_stake = version.in_use && !version.tags.is_empty() && !version.cached_in.is_empty();
+        let has_copy = || {
+            let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));
+            holders.is_ok_and(|holders| holders.iter().any(|holder| holder.root.is_some()))
+        };
+        let is_placed = || {
+            inputs.placements.iter().any(|(placement, decision)| {
+                let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
+                let number = if placement.spec.version.is_empty() {
+                    Some(&status.version)
+                } else {
+                    status.placed_versions.get(&id)
+                };
+                number == Some(&version.number)
+                    && !placement.spec.is_on_demand()
+                    && decision.clusters.iter().any(|cluster| version.cached_in.contains(cluster))
+            })
+        };
+        if is_at_stake && !version.only_cached && !is_placed() && !has_copy() {
+            version.awaited_scan.get_or_insert_with(|| status.scan.request());
+        } else {
+            version.awaited_scan = None;
+        }
+    }
+}
+
+/// Whether a version stays in its cache until the scan that [`confirm_sources`] has requested has succeeded.
+pub(super) fn awaits_scan(status: &DatasetStatus, version: &Version) -> bool {
+    let is_open = |request| !status.scan.has_answered(request) || status.source_problem().is_some();
+    version.awaited_scan.is_some_and(is_open)
 }
 
 /// Updates the caches of each version. The assignments must be final.

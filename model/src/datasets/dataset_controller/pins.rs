@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::context::{Inputs, Plan, condition};
 use super::routes::{Route, Routes};
 use super::writes::Refusal;
-use super::{followed, mountable, runtimes};
+use super::{complete_caches, followed, mountable, runtimes};
 use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
@@ -88,7 +88,10 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
             pins.claimed.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
         }
     }
-    for version in next.status.versions.iter().filter(|it| last_caches::outlives_placement(&next.status, it)) {
+    let may_be_last = |version: &&Version| {
+        last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
+    };
+    for version in next.status.versions.iter().filter(may_be_last) {
         // A cache that a Placement fills anyway is preferred, so that the others may go.
         let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
         if let Some(cluster) = staying.min_by_key(|cluster| !is_placed(inputs, &pins, &next.status, version, cluster)) {

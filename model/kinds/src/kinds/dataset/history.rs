@@ -57,6 +57,9 @@ pub struct Version {
     /// Only caches have the version: no source and no copy does.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_cached: bool,
+    /// The request for the scan that must show whether the sources still have the version, before its last cache goes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited_scan: Option<u64>,
     /// Set while the copies of a CopyRule keep the version's files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_point: Option<RestorePoint>,

@@ -308,3 +308,26 @@ fn a_placement_does_not_trust_a_report_on_the_earlier_claim_of_its_tag() {
         assert_eq!(world.status_in("b").claim_problem(&world.placements[0].0).is_none(), is_ready, "{checked}");
     }
 }
+
+// Promise: clusters/last-cache
+#[test]
+fn a_tagged_version_leaves_its_cache_only_after_a_scan_has_found_it_at_the_source() {
+    for has_changed in [false, true] {
+        let mut world = World::apart("pvc://claim", &["a", "b"]);
+        world.placements.clear();
+        world.place_tag("first");
+        world.settle_in_b(&no_pods());
+
+        world.placements.clear();
+        assert!(world.settle_in_b(&no_pods()).is_some_and(|kept| !kept.on_demand));
+
+        let scan = &mut world.dataset.status.as_mut().unwrap().scan;
+        assert!(scan.has_open_request());
+        scan.finish(String::new());
+        if has_changed {
+            world.move_on("2");
+            world.tag(1);
+        }
+        assert_eq!(world.settle_in_b(&no_pods()).is_some(), has_changed);
+    }
+}
