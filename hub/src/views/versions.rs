@@ -54,6 +54,8 @@ pub(super) struct TagQuery {
     version: Option<String>,
     #[serde(default)]
     force: bool,
+    #[serde(default, rename = "allowLoss")]
+    allow_loss: bool,
 }
 
 fn refused(name: &str, refusal: Refusal) -> ApiError {
@@ -95,14 +97,18 @@ pub(super) async fn list(
 pub(super) async fn tag(
     State(state): State<ViewsState>,
     name: Name,
-    Query(TagQuery { tag, version, force }): Query<TagQuery>,
+    Query(TagQuery { tag, version, force, allow_loss }): Query<TagQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
     let edit = |it: &mut Dataset| {
         let status = it.status.get_or_insert_default();
         let named =
             version.as_deref().map(|reference| status.resolve_at(reference, state.issuer.clock.now())).transpose()?;
-        let number = named.map(|version| version.number.to_string());
+        let number = named.map(|version| version.number);
+        if force && !allow_loss {
+            requests::check_loss(status, &tag, number)?;
+        }
+        let number = number.map(|number| number.to_string());
         requests::tag(status, &tag, number.as_deref(), force)
     };
     update(&state, name, &caller, ("update", "datasets/tags"), &edit).await
@@ -115,7 +121,13 @@ pub(super) async fn untag(
     Query(query): Query<TagQuery>,
     caller: Extensions,
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let edit = |it: &mut Dataset| requests::untag(it.status.get_or_insert_default(), &query.tag);
+    let edit = |it: &mut Dataset| {
+        let status = it.status.get_or_insert_default();
+        if !query.allow_loss {
+            requests::check_loss(status, &query.tag, None)?;
+        }
+        requests::untag(status, &query.tag)
+    };
     update(&state, name, &caller, ("delete", "datasets/tags"), &edit).await
 }
 

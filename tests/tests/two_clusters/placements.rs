@@ -7,6 +7,7 @@ use fluvial_tests::wait::wait_for;
 use serde_json::json;
 
 use super::fleet::{Fleet, TEAM, bind_dataset, claim_dataset, digest_of, private_bucket, run_pod};
+use crate::sync::run;
 
 pub fn a_pod_in_b_reads_a_claim_of_a(fleet: &Fleet) {
     let uploads = fleet.a.files_of(TEAM, "uploads");
@@ -50,4 +51,9 @@ pub fn a_tag_in_b_keeps_its_files_when_the_claim_changes(fleet: &Fleet) {
     fleet.team.fluvial(&["delete", "placement", "labels-v1"]).unwrap();
     let read = wait_for(DEADLINE, "the last copy", || fleet.team.fluvial(&["dataset", "cat", "labels@v1", "file"]));
     assert_eq!(read, "the first labels");
+    for command in ["dataset untag labels v1", "dataset tag labels@2 v1 --force"] {
+        run(&fleet.team, command, 1, "only a cache has version 1");
+    }
+    run(&fleet.team, "dataset versions labels", 0, "cache in b");
+    run(&fleet.team, "dataset untag labels v1 --allow-loss", 0, "removed");
 }

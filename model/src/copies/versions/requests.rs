@@ -28,6 +28,11 @@ pub enum Refusal {
     TagTaken { tag: String, number: u64 },
     #[error("it has {MAX_TAGS} tags, which is the limit: remove some with `fluvial dataset untag`")]
     TooManyTags,
+    #[error(
+        "only a cache has version {number}, and only the tag \"{tag}\" keeps it there: sync it to a Storage, give it another \
+         tag, or give it up with --allow-loss"
+    )]
+    LastCopy { tag: String, number: u64 },
     #[error("it has no version yet: wait until its sources are listed")]
     NotScanned,
     #[error("it cannot go back to version {number}: {why}")]
@@ -118,6 +123,20 @@ pub fn tag(status: &mut DatasetStatus, tag: &str, reference: Option<&str>, force
 
 fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     Some(status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag))?.number)
+}
+
+/// Checks that a tag can leave its version, unless that is the version `stays_at`.
+///
+/// # Errors
+/// If the version's last copy is in a cache, and would go with the tag.
+pub fn check_loss(status: &DatasetStatus, tag: &str, stays_at: Option<u64>) -> Result<(), Refusal> {
+    let is_lost = |version: &&Version| {
+        let is_placed = status.placed_versions.values().any(|number| *number == version.number);
+        let is_needed = is_placed || version.number == status.version || Some(version.number) == stays_at;
+        version.only_cached && version.tags == [tag] && !is_needed
+    };
+    let lost = status.versions.iter().find(is_lost);
+    lost.map_or(Ok(()), |version| Err(Refusal::LastCopy { tag: tag.to_owned(), number: version.number }))
 }
 
 /// Removes a tag, and returns the number of the version that had it.

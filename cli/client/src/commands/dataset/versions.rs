@@ -20,6 +20,8 @@ use crate::objects;
 use crate::output::{self, Form};
 use crate::wait::{self, Check};
 
+const ALLOW_LOSS: (&str, &str) = ("allowLoss", "true");
+
 /// How long `tag` waits until agents have recorded the new tag in the claims of the copies that keep the version.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREADABLE_RESPONSE: &str = "reading the hub's response";
@@ -41,6 +43,9 @@ pub enum Command {
         /// Move the tag if another version has it.
         #[arg(long)]
         force: bool,
+        /// Move the tag even if it alone keeps its version in a cache, as the last copy.
+        #[arg(long, requires = "force")]
+        allow_loss: bool,
         /// How long to wait for a running sync to tell whether it has kept the bytes.
         #[arg(long, default_value = "1m", value_parser = duration)]
         timeout: Duration,
@@ -50,6 +55,9 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
         tag: Option<String>,
+        /// Remove the tag even if it alone keeps its version in a cache, as the last copy.
+        #[arg(long)]
+        allow_loss: bool,
     },
     /// Make an earlier version the current one until --release. The sources are not changed.
     Rollback {
@@ -110,17 +118,19 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
             let answer = history.get("versions", version).await?;
             history.print(&(version_table(&answer["items"])? + &kept_space(&answer["keptBytes"])), &answer["items"])
         }
-        Command::Tag { tag, force, timeout, .. } => {
+        Command::Tag { tag, force, allow_loss, timeout, .. } => {
             if version.is_none() {
                 Box::pin(scan_now(client, namespace, name)).await?;
             }
-            history.tag(tag, version, *force, *timeout).await
+            let options = [force.then_some(("force", "true")), allow_loss.then_some(ALLOW_LOSS)];
+            history.tag(tag, version, &Vec::from_iter(options.into_iter().flatten()), *timeout).await
         }
-        Command::Untag { tag, .. } => {
+        Command::Untag { tag, allow_loss, .. } => {
             let tag = version
                 .xor(tag.as_deref())
                 .with_context(|| format!("name one tag: fluvial dataset untag {name} TAG"))?;
-            let info = history.change(Method::DELETE, "tags", &[("tag", tag)]).await?;
+            let query = Vec::from_iter([("tag", tag)].into_iter().chain(allow_loss.then_some(ALLOW_LOSS)));
+            let info = history.change(Method::DELETE, "tags", &query).await?;
             history.print(&format!("tag {tag} removed from {name}@{}", info.version.number), &json!(info))
         }
         Command::Rollback { reference, release, .. } => match (version, reference.as_deref(), release) {
@@ -155,12 +165,10 @@ impl History<'_> {
         if self.output == Form::Table { output::print(text) } else { output::value(value, self.output) }
     }
 
-    async fn tag(&self, tag: &str, version: Option<&str>, force: bool, timeout: Duration) -> Result<()> {
+    async fn tag(&self, tag: &str, version: Option<&str>, options: &[(&str, &str)], timeout: Duration) -> Result<()> {
         let mut query = vec![("tag", tag)];
         query.extend(version.map(|version| ("version", version)));
-        if force {
-            query.push(("force", "true"));
-        }
+        query.extend(options);
         let mut info = self.change(Method::PUT, "tags", &query).await?;
         let deadline = Instant::now() + timeout;
         // After a timeout, `info` says what is missing.
