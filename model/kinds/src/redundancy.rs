@@ -172,7 +172,12 @@ impl Dataset {
             None => Vec::new(),
         };
         if !reasons.is_empty() && places <= 1 {
-            let left = if places == 0 { "no copy" } else { "only one copy" };
+            let is_cached = status.current_version().is_some_and(|version| !version.cached_in.is_empty());
+            let left = match places {
+                0 if is_cached => "only a cache",
+                0 => "no copy",
+                _ => "only one copy",
+            };
             reasons.insert(0, format!("{left} of version {} can be read", status.version));
         }
         // A rule that is not met names them itself.

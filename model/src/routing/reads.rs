@@ -18,6 +18,7 @@ use crate::manifest::{File, Root};
 use crate::protocol::desired::{DatasetKey, Endpoint};
 use crate::protocol::features;
 use crate::routing::route::{self, Source};
+use crate::tenancy::detached;
 use crate::uri::Uri;
 
 /// The version of a dataset that a read refers to.
@@ -134,6 +135,13 @@ pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
 /// Like [`no_copy_left`], for a known version. Looking it up by root could find another version with the same root.
 pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
     let tag = version.tags.first().map(|tag| format!(" ({tag})")).unwrap_or_default();
+    let is_at_sources = dataset.status.as_ref().is_some_and(|status| status.version_at_sources() == Some(version));
+    if let Some(why) = detached::refusal(dataset).filter(|_| is_at_sources) {
+        return format!(
+            "version {}{tag} of dataset \"{}\" is only at its source: {why}",
+            version.number, dataset.metadata.name
+        );
+    }
     gone(dataset, &format!("{}{tag}", version.number))
 }
 

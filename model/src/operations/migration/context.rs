@@ -336,7 +336,7 @@ impl<'a> State<'a> {
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
         let left_out = self.left_out_by_scan(is_from_copy);
         if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {
-            let is_rollback = self.inputs.operation.spec.version.is_empty();
+            let is_rollback = self.inputs.operation.spec.version.is_empty() && self.known.rollback.is_some();
             let why = if is_rollback { ", to which the dataset is rolled back" } else { "" };
             self.note(format!("this is {}{why}", kept::label(version)));
         } else if is_from_copy

@@ -239,6 +239,7 @@ pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result
 /// Where a version's files are, for a table.
 pub(super) fn copies_of(info: &VersionInfo) -> String {
     match info.kept_in.as_slice() {
+        [] if info.version.only_cached => format!("cache in {}", info.version.cached_in.join(",")),
         [] if info.readable => "source".to_owned(),
         [] if info.incomplete => "incomplete".to_owned(),
         [] => "none".to_owned(),
