@@ -258,6 +258,7 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
             reserved: Vec::new(),
             inventory: copied.inventory.as_ref().map(inventory),
             source_users: None,
+            target_user: None,
         })),
     }
 }

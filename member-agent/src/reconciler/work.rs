@@ -284,6 +284,7 @@ impl Dispatcher {
                 let pass = Box::pin(self.core.with_source_users(migrate, pass));
                 let mut ended = Box::pin(self.copies.with_tables(pass, migrate, &secrets, cancel)).await;
                 if let Ok(report) = &mut ended {
+                    Box::pin(self.core.note_target_user(report, migrate)).await;
                     Box::pin(self.copies.note_empty_sources(report, migrate, &secrets)).await;
                 }
                 ended

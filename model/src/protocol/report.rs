@@ -319,6 +319,9 @@ pub struct PassResult {
     /// Like [`ScanReport::folders`], if the pass has listed the folders itself.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub folders: Vec<SourceFolder>,
+    /// A pod that was found on the target's claim when the pass ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_user: Option<String>,
     /// Like [`ServeReport::source_users`], if the pass has read the claims itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_users: Option<BTreeSet<String>>,

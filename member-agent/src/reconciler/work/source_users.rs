@@ -80,6 +80,14 @@ impl Core {
         Ok(report)
     }
 
+    /// Adds to the result of a pass into a claim a pod that has started on that claim, too late for the pass to stop.
+    pub(super) async fn note_target_user(&self, report: &mut Report, work: &MigrateWork) {
+        let Report::Migrate(MigrateReport { result: Some(result), .. }) = report else { return };
+        let mut seen = None;
+        self.add_users(&work.dataset.namespace, &claims(std::slice::from_ref(&work.target)), &mut seen).await;
+        result.target_user = seen.and_then(|mut pods| pods.pop_first());
+    }
+
     async fn keep_adding_users(&self, namespace: &str, claims: &[&str], seen: &mut Seen) -> Infallible {
         loop {
             self.add_users(namespace, claims, seen).await;

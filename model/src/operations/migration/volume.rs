@@ -99,6 +99,9 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
     let outcome = accounts::verdict(state, outcome);
     let mut message = format!("{} in cluster {cluster} {outcome}", work.target.uri);
     message.extend(source_use(state, work, report).map(|remark| format!("; {remark}")));
+    if let Some(pod) = &result.target_user {
+        message += &format!("; pod {pod} started on the target before the sync had ended, and may have read old files");
+    }
     state.finish(OperationPhase::Complete, reason, &message)
 }
 
