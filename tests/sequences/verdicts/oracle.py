@@ -243,9 +243,19 @@ class Pass:
         }
         return clashes(path, staying)
 
+    def _is_blocked(self) -> bool:
+        """Whether an entry has rightly failed, even if no file is missing.
+
+        With `--include '*/'` a directory is made even if no file in it is selected, and a key fails beside a kept
+        directory even if the target has it.
+        """
+        refused = {row.path for row in self.outcome.rows if row.reason == "Refused"}
+        return any(as_reported(path).removesuffix("/") in refused and self._may_lack(path) for path in self.wanted)
+
     def _check_copied(self) -> Violations:
         lacking = [one for one in self.of_kind("missing", "contents") if not self._may_lack(one.path)]
-        if self.outcome.reason == "Incomplete" and len(lacking) < len(self.of_kind("missing", "contents")):
+        has_failure = len(lacking) < len(self.of_kind("missing", "contents")) or self._is_blocked()
+        if self.outcome.reason == "Incomplete" and has_failure:
             # One failure holds all removals back, and so also the files that are to take the place of removed ones.
             lacking = [one for one in lacking if not clashes(one.path, self.now.target)]
         links = [one for one in lacking if self.now.source[one.path].kind == "link"]
@@ -352,15 +362,11 @@ class Pass:
         extra += [path for path in files(self.now.target) if path in self.wanted and self._may_lack(path)]
         if self.command == "rule" and (extra or lacking) and "if it is damage" in self.outcome.message:
             return True
-        # An entry can fail without a missing file: with `--include '*/'` a directory is made even if no file in it is
-        # selected, and a key fails beside a kept directory even if the target has it.
-        refused = {row.path for row in self.outcome.rows if row.reason == "Refused"}
-        is_blocked = any(as_reported(path).removesuffix("/") in refused and self._may_lack(path) for path in self.wanted)
         # A directory whose name is not UTF-8 is not listed, so it is unknown whether a filter selects anything in it.
         is_unlisted = any(path.endswith("/") and not is_text(path) for path in self.now.source)
         causes = {
             "": options.selection.is_ambiguous or (self.command == "rule" and bool(self.pair.foreign)),
-            "Incomplete": bool(lacking) or is_blocked or not all(map(fits_a_folder, self.wanted)),
+            "Incomplete": bool(lacking) or self._is_blocked() or not all(map(fits_a_folder, self.wanted)),
             "LeftOut": (bool(lacking) or is_unlisted) and not options.has("--allow-left-out"),
             "TooManyDeletions": len(extra) > (options.max_delete or 0) and not options.has("--no-delete"),
             "ForeignFiles": options.has("--keep-foreign") and bool(self.pair.foreign),
