@@ -403,6 +403,10 @@ spec:
                     onlyCached:
                       description: 'Only caches have the version: no source and no copy does.'
                       type: boolean
+                    awaitedScan:
+                      description: The request for the scan that must show whether the sources still have the version, before its last cache goes.
+                      type: integer
+                      format: int64
                     restorePoint:
                       description: Set while the copies of a CopyRule keep the version's files.
                       type: object
