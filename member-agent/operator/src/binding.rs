@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use fluvial_model::kinds::Dataset;
 use fluvial_model::kinds::dataset::reference::split_reference;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt as _};
 use serde::de::DeserializeOwned;
@@ -20,6 +20,7 @@ use crate::context::{Context, apply_params, claimed_by};
 use crate::dataset::{self, Binding, MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::fluid;
+use crate::named_claims::{self, Pods};
 
 /// The dataset that a volume handle names. The handle of a reference Dataset continues with `#` and the reference's own
 /// name.
@@ -146,21 +147,8 @@ impl Context {
         if !self.has_live_claim(dataset) {
             return Ok(false);
         }
-        let uses = |pod: &Pod| {
-            let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-            let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
-            pod.metadata.deletion_timestamp.is_none() && claims.any(|claim| claim.claim_name == dataset.metadata.name)
-        };
-        let pods = Api::<Pod>::namespaced(self.client.clone(), &dataset.metadata.namespace);
-        let mut page = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").limit(200);
-        loop {
-            let listed = pods.list(&page).await.map_err(Error::api("list the pods that may use the claim"))?;
-            let in_use = listed.items.iter().any(uses);
-            page.continue_token = listed.metadata.continue_.filter(|token| !token.is_empty());
-            if in_use || page.continue_token.is_none() {
-                return Ok(in_use);
-            }
-        }
+        let named = named_claims::list(&self.client, &dataset.metadata.namespace, Pods::Staying).await?;
+        Ok(named.contains(&dataset.metadata.name))
     }
 
     fn claims_api(&self, dataset: &Dataset) -> Api<PersistentVolumeClaim> {

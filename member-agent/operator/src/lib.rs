@@ -39,6 +39,7 @@ pub mod jobs;
 pub mod kueue;
 mod leave;
 pub mod machines;
+mod named_claims;
 mod namespaces;
 mod node_selector;
 mod obstacles;

@@ -1,6 +1,6 @@
 //! ⑤ Finds out when the last pod has ended that uses a version which the hub has released.
 //!
-//! Pods are not watched, because a cluster may have very many. They are listed only while something is released.
+//! Pods are listed only while something is released.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,12 +8,10 @@ use fluvial_model::causes::chain;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::protocol::desired::CacheWork;
 use fluvial_model::protocol::report::ClaimedVersions;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, ListParams};
 
 use crate::binding::dataset_of;
 use crate::context::{Context, claimed_by};
-use crate::error::Error;
+use crate::named_claims::{self, Pods};
 
 /// The claims that unfinished pods name, by namespace. `None` if the pods could not be listed.
 #[derive(Default)]
@@ -46,25 +44,10 @@ impl UsedClaims {
 
     async fn may_be_used(&mut self, context: &Context, namespace: &str, claim: &str) -> bool {
         if !self.0.contains_key(namespace) {
-            let listed = claims_of_pods(context, namespace).await;
+            let listed = named_claims::list(&context.client, namespace, Pods::Unfinished).await;
             let listed = listed.inspect_err(|error| tracing::warn!(namespace, "{}", chain(error)));
             self.0.insert(namespace.to_owned(), listed.ok());
         }
         self.0.get(namespace).and_then(Option::as_ref).is_none_or(|used| used.contains(claim))
-    }
-}
-
-async fn claims_of_pods(context: &Context, namespace: &str) -> Result<BTreeSet<String>, Error> {
-    let pods = Api::<Pod>::namespaced(context.client.clone(), namespace);
-    let mut page = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").limit(200);
-    let mut claims = BTreeSet::new();
-    loop {
-        let listed = pods.list(&page).await.map_err(Error::api("list the pods that may use a released version"))?;
-        let volumes = listed.items.into_iter().filter_map(|pod| pod.spec?.volumes).flatten();
-        claims.extend(volumes.filter_map(|volume| volume.persistent_volume_claim).map(|claim| claim.claim_name));
-        page.continue_token = listed.metadata.continue_.filter(|token| !token.is_empty());
-        if page.continue_token.is_none() {
-            return Ok(claims);
-        }
     }
 }

@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::names::NameRule;
-use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use kube::api::{Api, DynamicObject, ListParams, Patch};
+use kube::api::{Api, DynamicObject, Patch};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -20,6 +19,7 @@ use crate::context::{Context, RETRY, apply_params, delete};
 use crate::dataset::{MANAGED_BY, MANAGER};
 use crate::error::Error;
 use crate::informer::reference;
+use crate::named_claims::{self, Pods};
 
 /// The label of the reference Datasets that this module creates.
 pub(crate) const VERSION_CLAIM: &str = "fluvial.io/version-claim";
@@ -107,22 +107,10 @@ async fn sweep(context: &Context) -> Result<(), Error> {
             unwanted.entry(name.0).or_default().insert(name.1);
         }
     }
-    for (namespace, mut unused) in unwanted {
-        let (pods, mut page) =
-            (Api::<Pod>::namespaced(context.client.clone(), &namespace), ListParams::default().limit(200));
-        loop {
-            let listed = pods.list(&page).await.map_err(Error::api("list the pods that may use a version"))?;
-            let volumes = listed.items.into_iter().filter_map(|pod| pod.spec?.volumes).flatten();
-            for claim in volumes.filter_map(|volume| volume.persistent_volume_claim) {
-                unused.remove(&claim.claim_name);
-            }
-            page.continue_token = listed.metadata.continue_.filter(|token| !token.is_empty());
-            if unused.is_empty() || page.continue_token.is_none() {
-                break;
-            }
-        }
+    for (namespace, names) in unwanted {
+        let named = named_claims::list(&context.client, &namespace, Pods::All).await?;
         let datasets = Api::<DynamicObject>::namespaced_with(context.client.clone(), &namespace, &context.kind);
-        for name in unused {
+        for name in names.into_iter().filter(|name| !named.contains(name)) {
             let why = "no Placement or job asks for this version any more, and no pod names its claim";
             context.record_deletion(&namespace, &name, why).await;
             delete(&datasets, &name, "delete the Dataset of a version").await?;

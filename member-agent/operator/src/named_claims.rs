@@ -1,0 +1,38 @@
+//! ⑤ Lists the claims that the pods of a namespace name. Pods are not watched, because a cluster may have very many.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
+use kube::api::{Api, ListParams};
+
+use crate::error::Error;
+
+/// Which pods count.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pods {
+    All,
+    Unfinished,
+    /// Those that are neither finished nor being deleted.
+    Staying,
+}
+
+pub(crate) async fn list(client: &Client, namespace: &str, which: Pods) -> Result<BTreeSet<String>, Error> {
+    let pods = Api::<Pod>::namespaced(client.clone(), namespace);
+    let mut page = ListParams::default().limit(200);
+    if which != Pods::All {
+        page = page.fields("status.phase!=Succeeded,status.phase!=Failed");
+    }
+    let mut claims = BTreeSet::new();
+    loop {
+        let listed = pods.list(&page).await.map_err(Error::api("list the pods that may use a claim"))?;
+        let counted =
+            listed.items.into_iter().filter(|pod| which != Pods::Staying || pod.metadata.deletion_timestamp.is_none());
+        let volumes = counted.filter_map(|pod| pod.spec?.volumes).flatten();
+        claims.extend(volumes.filter_map(|volume| volume.persistent_volume_claim).map(|claim| claim.claim_name));
+        page.continue_token = listed.metadata.continue_.filter(|token| !token.is_empty());
+        if page.continue_token.is_none() {
+            return Ok(claims);
+        }
+    }
+}
