@@ -17,7 +17,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use self::database::Database;
 use self::model::Model;
 use self::samples::Samples;
-use super::fleet::{Fleet, replace_agent};
+use super::fleet::{Fleet, kubectl, replace_agent};
 
 const DEFAULT_SEED: u64 = 1;
 
@@ -90,4 +90,7 @@ fn round(fleet: &Fleet, seed: u64) {
     database.stop(false);
     model.stop();
     samples.stop();
+    // The exporters of many rounds would request all of a node's CPU.
+    kubectl(&fleet.a, &format!("delete datasets db{seed}-of-a model{seed} samples{seed}"));
+    kubectl(&fleet.b, &format!("delete datasets db{seed}-of-b"));
 }
