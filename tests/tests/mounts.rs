@@ -596,7 +596,15 @@ fn a_directory_of_a_hundred_thousand_files_is_listed() {
 /// half minutes here.
 const FILES: u32 = 200_000;
 /// Peak memory allowed per process, regardless of the file count.
-const PEAK: u64 = 128 << 20;
+const PEAK: u64 = 64 << 20;
+
+/// A process's peak memory without the pages of its program, of which more are mapped if the file was just written.
+fn peak_of_data(pid: u32) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let mapped = status.lines().find_map(|line| line.strip_prefix("RssFile:")).unwrap();
+    let kibibytes: u64 = mapped.trim_end_matches("kB").trim().parse().unwrap();
+    peak(pid).saturating_sub(kibibytes << 10)
+}
 
 #[test]
 fn many_files_are_found_by_name_and_cost_no_memory() {
@@ -638,8 +646,8 @@ fn many_files_are_found_by_name_and_cost_no_memory() {
         assert_eq!(fs::read(file).unwrap(), number.to_le_bytes());
     }
     eprintln!("reads took {:?}", since.elapsed());
-    let agent = peak(federation.member_process("m"));
-    let serving: Vec<u64> = mount_processes(federation.folder()).into_iter().map(peak).collect();
+    let agent = peak_of_data(federation.member_process("m"));
+    let serving: Vec<u64> = mount_processes(federation.folder()).into_iter().map(peak_of_data).collect();
     eprintln!("peak memory: agent {} MiB, mount {} MiB", agent >> 20, serving[0] >> 20);
     assert!(agent < PEAK, "the agent's memory peaked at {agent} bytes");
     assert!(serving.iter().all(|bytes| *bytes < PEAK), "the mount process's memory peaked at {serving:?} bytes");
