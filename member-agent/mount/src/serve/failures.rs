@@ -43,8 +43,8 @@ pub(super) fn local(op: &'static str, errno: i32) -> EngineError {
     EngineError::Io { op, file: "of a mount".to_owned(), source: io::Error::from_raw_os_error(errno) }
 }
 
-/// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`. `on_wait` is told why the reader is waiting, once
-/// that has taken long, and gets `None` if such a wait ends well.
+/// Retries transient errors with backoff, for up to `SOURCE_TIMEOUT`. Once a wait has taken long, `on_wait` is called
+/// with its cause, and then with `None` if the wait ends well.
 pub(super) async fn with_retries<T, F>(
     mut attempt: impl FnMut() -> F,
     on_wait: impl Fn(Option<String>),

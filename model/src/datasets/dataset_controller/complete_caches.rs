@@ -1,10 +1,10 @@
 //! ⑧ Records in each version which caches have all of it, and whether they are its last copies.
 //!
-//! Invariant: a cache counts from its first complete report for as long as it is told to keep the whole version. Later
-//! reports do not withdraw that, because an agent that has just restarted reports an empty cache until its nodes are
-//! back, and the last copy would then be dropped.
+//! Invariant: a cache counts from its first complete report for as long as its assignment keeps the whole version.
+//! Later reports do not withdraw that, because an agent that has just restarted reports an empty cache until its nodes
+//! are back, and the last copy would then be dropped.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::context::{Inputs, Plan, WorkById};
 use super::routes::Routes;
@@ -16,6 +16,31 @@ use crate::routing::reads;
 
 /// How many caches are recorded for a version. A dataset may be placed in thousands of clusters.
 const MAX_RECORDED: usize = 3;
+
+/// The version numbers that Placements ask for.
+pub(super) struct Placed<'a> {
+    /// The number for Placements that follow the dataset.
+    pub current: u64,
+    /// The numbers for the other Placements, by `UID@REFERENCE`.
+    pub pinned: &'a BTreeMap<String, u64>,
+}
+
+impl Placed<'_> {
+    /// Whether a Placement fetches and keeps every file of a version in a cluster.
+    pub(super) fn has_whole(&self, inputs: &Inputs<'_>, number: u64, cluster: &str) -> bool {
+        inputs.placements.iter().any(|(placement, decision)| {
+            let spec = &placement.spec;
+            let id = format!("{}@{}", placement.metadata.uid, spec.version);
+            let placed = if spec.version.is_empty() { Some(&self.current) } else { self.pinned.get(&id) };
+            let has_all_paths =
+                spec.paths.is_empty() || spec.paths.iter().any(|path| path.trim_matches('/').is_empty());
+            placed == Some(&number)
+                && has_all_paths
+                && !spec.is_on_demand()
+                && decision.clusters.iter().any(|chosen| chosen == cluster)
+        })
+    }
+}
 
 /// Notes which versions only caches have. This must precede the choice of what the caches keep.
 pub(super) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
@@ -31,25 +56,14 @@ pub(super) fn find_last_copies(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &
 /// since they were listed, and the cache would then be the last copy.
 pub(super) fn confirm_sources(inputs: &Inputs<'_>, routes: &Routes<'_>, next: &mut Plan) {
     let status = &mut next.status;
+    let placed = Placed { current: status.version, pinned: &status.placed_versions };
     for version in &mut status.versions {
         let is_at_stake = version.in_use && !version.tags.is_empty() && !version.cached_in.is_empty();
         let has_copy = || {
             let holders = version.root.parse().map(|root| reads::sources(&routes.dataset, inputs.storages, root));
             holders.is_ok_and(|holders| holders.iter().any(|holder| holder.root.is_some()))
         };
-        let is_placed = || {
-            inputs.placements.iter().any(|(placement, decision)| {
-                let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
-                let number = if placement.spec.version.is_empty() {
-                    Some(&status.version)
-                } else {
-                    status.placed_versions.get(&id)
-                };
-                number == Some(&version.number)
-                    && !placement.spec.is_on_demand()
-                    && decision.clusters.iter().any(|cluster| version.cached_in.contains(cluster))
-            })
-        };
+        let is_placed = || version.cached_in.iter().any(|cluster| placed.has_whole(inputs, version.number, cluster));
         if is_at_stake && !version.only_cached && !is_placed() && !has_copy() {
             version.awaited_scan.get_or_insert_with(|| status.scan.request());
         } else {

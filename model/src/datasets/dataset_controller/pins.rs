@@ -12,7 +12,7 @@ use super::{complete_caches, followed, mountable, runtimes};
 use crate::datasets::unlisted;
 use crate::engines::Access;
 use crate::kinds::dataset::history::Version;
-use crate::kinds::{Cluster, DataProcess, DatasetMount, DatasetStatus, Placement};
+use crate::kinds::{Cluster, DataProcess, DatasetMount, Placement};
 use crate::last_caches;
 use crate::meta::ConditionStatus;
 use crate::protocol::desired::{Fallback, PinnedVersion};
@@ -91,10 +91,11 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     let may_be_last = |version: &&Version| {
         last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
     };
+    let wanted = complete_caches::Placed { current: next.status.version, pinned: &placed };
     for version in next.status.versions.iter().filter(may_be_last) {
         // A cache that a Placement fills anyway is preferred, so that the others may go.
         let staying = version.cached_in.iter().filter(|cluster| routes.stays(cluster));
-        if let Some(cluster) = staying.min_by_key(|cluster| !is_placed(inputs, &pins, &next.status, version, cluster)) {
+        if let Some(cluster) = staying.min_by_key(|cluster| !wanted.has_whole(inputs, version.number, cluster)) {
             in_use.insert(version.number);
             pins.last_copies.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster.clone(), pin)));
         }
@@ -115,17 +116,6 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         None => next.status.conditions.retain(|condition| condition.kind != CONDITION),
     }
     pins
-}
-
-/// Whether a Placement asks for a version in a cluster.
-fn is_placed(inputs: &Inputs<'_>, pins: &Pins<'_>, status: &DatasetStatus, version: &Version, cluster: &str) -> bool {
-    let mut following = inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty());
-    let is_followed = following.any(|(_, decision)| decision.clusters.iter().any(|chosen| chosen == cluster));
-    let is_pinned = pins
-        .placements
-        .iter()
-        .any(|(_, placed_in, pin)| *placed_in == cluster && pin.as_ref().is_ok_and(|pin| pin.number == version.number));
-    is_pinned || (is_followed && version.number == status.version)
 }
 
 /// The manifest root that a mount shows. A mount keeps the root that it started with, because another manifest of the

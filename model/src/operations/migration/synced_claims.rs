@@ -23,7 +23,7 @@ fn is_at(claim: &SyncedClaim, cluster: &str, uri: &Uri) -> bool {
     claim.cluster == cluster && claim.uri == uri.to_string()
 }
 
-/// Records that the agent of `cluster` is told to write to the claim, and returns the claim's record.
+/// Records that the agent of `cluster` has an assignment that writes to the claim, and returns the claim's record.
 pub(super) fn begin<'a>(state: &'a mut State<'_>, cluster: &str, work: &MigrateWork) -> &'a mut SyncedClaim {
     let status = state.inputs.clusters.get(cluster).and_then(|known| known.status.as_ref());
     let process = status.map(|status| status.process.clone()).unwrap_or_default();

@@ -331,3 +331,18 @@ fn a_tagged_version_leaves_its_cache_only_after_a_scan_has_found_it_at_the_sourc
         assert_eq!(world.settle_in_b(&no_pods()).is_some(), has_changed);
     }
 }
+
+// Promise: clusters/last-cache
+#[test]
+fn narrowing_a_placement_to_some_paths_drops_no_file_before_a_scan() {
+    let mut world = World::apart("pvc://claim", &["a", "b"]);
+    world.placements.clear();
+    world.place_tag("first");
+    world.settle_in_b(&no_pods());
+
+    world.placements[0].0.spec.paths = vec!["/train".into()];
+    let kept = world.settle_in_b(&no_pods()).unwrap();
+
+    assert!(kept.versions.iter().any(|version| version.number == 1 && version.paths.is_empty()), "{kept:?}");
+    assert!(world.dataset.status.unwrap().scan.has_open_request());
+}
