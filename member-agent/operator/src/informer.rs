@@ -25,10 +25,12 @@ use crate::dataset::{MANAGED_BY, MANAGER};
 
 /// Seconds to pause per second of a full pass, which limits such passes to a tenth of a core.
 const PAUSE_FACTOR: u32 = 10;
+/// A pass that takes longer than a second has mostly waited, for example for a hub that was cut off.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// The debounce delay after a full pass that started at `started`; at least `gather`.
 pub(crate) fn debounce(started: Instant, gather: Duration) -> Duration {
-    gather.max(started.elapsed() * PAUSE_FACTOR)
+    gather.max(MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR))
 }
 
 /// A stream of changed and deleted objects. It carries no errors: a controller backs off all its triggers after each,
@@ -216,6 +218,13 @@ pub(crate) mod tests {
     use tokio::task::{JoinSet, yield_now};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_that_has_waited_for_a_minute_does_not_stop_the_next_for_ten() {
+        let started = Instant::now();
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert_eq!(debounce(started, Duration::ZERO), MAX_PAUSE);
+    }
 
     /// Asserts that `watch` neither gives up nor keeps retrying quickly when the API server refuses every request.
     pub(crate) async fn assert_backs_off(watch: impl AsyncFnOnce(Client)) {
