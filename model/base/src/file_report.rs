@@ -1,8 +1,7 @@
 //! ⑦ File reports: the files that a scan or an operation left out, could not copy, found damaged or would change.
 //!
-//! A report may name millions of files, so a status holds only its [`Summary`]. The rows are JSON lines, which are cut
-//! into pieces and stored as the link targets of a manifest. Hubs can therefore replicate and garbage-collect a report
-//! in the same way as a version.
+//! A report may name millions of files, so a status holds only its [`Summary`]. The rows are JSON lines, which are
+//! stored as [text in blocks](crate::manifest::text).
 
 mod grouping;
 mod row;
@@ -16,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use self::grouping::Causes;
 pub use self::grouping::ReportedCause;
 pub use self::row::{FileReason, ReportedFile};
-use crate::manifest::block::MAX_TARGET_BYTES;
-use crate::manifest::{BlockHash, BuildError, Entry, ReadError, RelativePath, Root, TreeBuilder, short_hash, walk};
+use crate::manifest::text::{TextWriter, pieces};
+use crate::manifest::{BlockHash, BuildError, ReadError, Root, short_hash};
 use crate::text::number;
 
 /// The number of example files in a summary. Together with [`MAX_EXAMPLE_BYTES`], this keeps them below 2 KiB.
@@ -143,39 +142,33 @@ pub fn write<E: std::error::Error + 'static>(
     files: impl Iterator<Item = Result<ReportedFile, E>>,
     sink: impl FnMut(BlockHash, Vec<u8>) -> Result<(), E>,
 ) -> Result<Option<Summary>, BuildError<E>> {
-    let (mut summary, mut tree) = (Summary::default(), TreeBuilder::new(sink));
-    let (mut files, mut text, mut pieces) = (files.peekable(), String::new(), 0_u64);
+    let mut summary = Summary::default();
     let mut causes = Causes::default();
-    while let Some(file) = files.next() {
+    let mut rows = TextWriter::new(sink);
+    for file in files {
         let file = file.map_err(BuildError::Sink)?;
         summary.add(&file);
         causes.add(&file);
-        text += &format!("{}\n", serde_json::json!(file));
-        while text.len() >= MAX_TARGET_BYTES || (files.peek().is_none() && !text.is_empty()) {
-            let target = text.drain(..text.floor_char_boundary(MAX_TARGET_BYTES)).collect();
-            let name = RelativePath::parse(&format!("{pieces:012}")).expect("digits are a valid name");
-            tree.push(&name, Entry::Symlink { target })?;
-            pieces += 1;
-        }
+        rows.push(&format!("{}\n", serde_json::json!(file)))?;
     }
-    if pieces == 0 {
+    if summary.reasons.is_empty() {
         return Ok(None);
     }
-    Ok(Some(Summary { rows_root: tree.finish()?.root.to_string(), causes: causes.gravest(), ..summary }))
+    Ok(Some(Summary { rows_root: rows.finish()?.to_string(), causes: causes.gravest(), ..summary }))
 }
 
 /// The rows of a report, in the order in which they were written. They are returned as JSON text, so that reasons from
 /// later releases are passed on unchanged.
 pub fn read<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: G) -> impl Iterator<Item = Result<String, ReadError>> {
-    let (mut pieces, mut text) = (walk(root, get), String::new());
+    let mut pieces = pieces(root, get);
+    let mut text = String::new();
     std::iter::from_fn(move || {
         loop {
             if let Some(end) = text.find('\n') {
                 return Some(Ok(text.drain(..=end).collect()));
             }
             match pieces.next()? {
-                Ok((_, Entry::Symlink { target })) => text += &target,
-                Ok(_) => {}
+                Ok(piece) => text += &piece,
                 Err(error) => return Some(Err(error)),
             }
         }

@@ -25,6 +25,7 @@ pub mod preorder;
 pub mod read;
 mod renames;
 mod selection;
+pub mod text;
 
 pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
 pub use build::{BuildError, Built, TreeBuilder};
