@@ -6,6 +6,7 @@ mod cutover;
 mod description;
 pub mod history;
 mod home;
+mod mount_validation;
 mod outside;
 mod protection;
 pub mod reference;
@@ -30,6 +31,7 @@ pub use self::home::{
     ClaimStatus, ClaimWrite, CopyAccount, Home, HomeState, KeepStatus, Maintenance, MaintenanceFailure, Removal,
     SOURCE_IS_MIRROR, WriteHold,
 };
+use self::mount_validation::validate_mount;
 pub use self::outside::OutsidePlace;
 pub use self::protection::{Blocked, CopyTask, Peak, Protection, RuleState};
 use self::reference::{Selection, UnknownVersion};
@@ -39,16 +41,14 @@ pub use self::untracked::UntrackedCopy;
 use super::embedded::{NodeSelector, Toleration};
 use super::outage::Outage;
 use super::runtime::RunAs;
-use super::site::{self, Site};
-use super::source::{
-    EncryptOption, Mount, server, validate_encrypt_options, validate_options, validate_uri, without_engine_options,
-};
+use super::site::Site;
+use super::source::{EncryptOption, Mount, server, validate_encrypt_options, validate_options, without_engine_options};
 use super::{DATA_GROUP, VERSION};
 use crate::field::{FieldErrors, Path};
 use crate::meta::{Condition, ConditionStatus};
 use crate::names::NameRule;
 use crate::resource::{KindInfo, PrinterColumn, Resource, Scope, Writers, common_methods, object};
-use crate::uri::{Uri, UriError, is_reserved_scheme};
+use crate::uri::{Uri, UriError};
 
 /// Maximum mounts per dataset.
 pub const MAX_MOUNTS: usize = 64;
@@ -594,48 +594,6 @@ impl Resource for Dataset {
             }
         }
     }
-}
-
-fn validate_mount(mount: &Mount, at: &Path, errors: &mut FieldErrors) {
-    let point = at.key("mountPoint");
-    match mount.mount_point.split_once("://") {
-        // Schemes of Fluid and other engines are left to them to validate.
-        Some((scheme, _)) if !is_reserved_scheme(scheme) && !scheme.is_empty() && mount.mount_point.len() >= 5 => {}
-        // The form `HOST:/PATH`, as NFS and CephFS write it, is also left to the engines.
-        None if mount
-            .mount_point
-            .split_once(":/")
-            .is_some_and(|(host, _)| !host.is_empty() && !is_reserved_scheme(host)) => {}
-        None if is_server_address(&mount.mount_point) || is_export(&mount.mount_point) => {}
-        _ => validate_uri(&mount.mount_point, &point, errors),
-    }
-    let tree_path = mount.tree_path();
-    let part_ok = |part: &str| {
-        !part.is_empty() && part != "." && part != ".." && part.len() <= 255 && !part.chars().any(char::is_control)
-    };
-    if !tree_path.is_empty() && !tree_path.split('/').all(part_ok) {
-        errors.invalid(&at.key("path"), tree_path, "must be a path without '..', empty parts or control characters");
-    }
-    site::validate(&mount.cloud, &mount.region, at, errors);
-    if let Err(error) = mount.filter().compile() {
-        errors.push(&at.key(error.field), error.why);
-    }
-}
-
-/// Whether a mount point is `HOST:PORT` or `HOST:VOLUME`, as CubeFS and GlusterFS write it.
-fn is_server_address(point: &str) -> bool {
-    let is_host = |host: &str| !host.is_empty() && !host.contains('/') && !is_reserved_scheme(host);
-    point.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:,/".contains(c))
-        && point.split_once(':').is_some_and(|(host, rest)| is_host(host) && !rest.is_empty())
-}
-
-/// Whether a mount point is `HOST/PATH`, as in Fluid's NFS add-on. A host of only letters is taken for a relative path.
-fn is_export(point: &str) -> bool {
-    let host = point.split_once('/').map_or("", |(host, _)| host);
-    host.starts_with(|c: char| c.is_ascii_alphanumeric())
-        && host.contains(|c: char| !c.is_ascii_alphabetic())
-        && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c))
-        && !point.contains(['@', '?', ':'])
 }
 
 fn paths_collide(a: &str, b: &str) -> bool {
