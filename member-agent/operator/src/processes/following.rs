@@ -26,6 +26,12 @@ impl Context {
         let cache =
             states.get(&on_hub)?.cache.as_ref().filter(|it| it.write_targets.is_empty() && !it.served_by_fluid)?;
         let (uid, root) = (cache.dataset.uid.clone(), cache.root.clone());
-        Some(VersionId { dataset: dataset.to_owned(), uid, version: cache.current_version?, root })
+        Some(VersionId {
+            dataset: dataset.to_owned(),
+            uid,
+            version: cache.current_version?,
+            root,
+            ..VersionId::default()
+        })
     }
 }

@@ -452,7 +452,7 @@ impl Dataset {
     #[must_use]
     pub fn version_id(&self, version: &Version) -> VersionId {
         let (dataset, uid) = (self.metadata.name.clone(), self.metadata.uid.clone());
-        VersionId { dataset, uid, version: version.number, root: version.root.clone() }
+        VersionId { dataset, uid, version: version.number, root: version.root.clone(), ..VersionId::default() }
     }
 
     /// The cutover that is in force, if any. Changing the sources in the spec ends a cutover.

@@ -234,10 +234,13 @@ pub struct Producer {
     pub inputs: Vec<VersionId>,
 }
 
-/// A version of a dataset in the same namespace.
+/// A version of a dataset.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VersionId {
+    /// The dataset's namespace, unless it is that of the object which holds this record.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
     pub dataset: String,
     /// The dataset's uid, which distinguishes it from a later dataset of the same name.
     pub uid: String,
@@ -247,6 +250,9 @@ pub struct VersionId {
 
 impl std::fmt::Display for VersionId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if !self.namespace.is_empty() {
+            write!(f, "{}/", self.namespace)?;
+        }
         write!(f, "{}@{}", self.dataset, self.version)
     }
 }
