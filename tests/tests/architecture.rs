@@ -84,6 +84,11 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
         why: "the transfer layer is below the engines that use it",
     },
     AllowedDependencies {
+        from: "fluvial-contents",
+        to: &["fluvial-base", "fluvial-transfer"],
+        why: "it reads files as a copy does, and knows no API kind",
+    },
+    AllowedDependencies {
         from: "fluvial-iceberg",
         to: &["fluvial-base"],
         why: "it rewrites bytes, and the agent does its I/O",
@@ -118,6 +123,7 @@ const ALLOWED_DEPENDENCIES: &[AllowedDependencies] = &[
             "fluvial-certs",
             "fluvial-kube",
             "fluvial-backup",
+            "fluvial-contents",
             "fluvial-iceberg",
             "fluvial-engine",
             "fluvial-transfer",

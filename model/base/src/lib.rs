@@ -16,6 +16,7 @@ pub mod cache;
 pub mod causes;
 pub mod claim;
 pub mod command_environment;
+pub mod contents;
 pub mod file_report;
 pub mod folder_access;
 pub mod footprint;

@@ -1,0 +1,263 @@
+//! Remembers what was read of each file of one dataset, so that the next version needs only its changed files.
+//!
+//! Invariant: everything here can be read again, so a damaged cache is replaced.
+
+use std::path::Path;
+
+use fluvial_base::contents::{Column, Dialect};
+use fluvial_base::manifest::{Digest, File, RelativePath};
+use fluvial_transfer::records::database::{Durability, open_exclusive};
+use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Result, Row};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::formats::{Format, Header, Rows};
+use crate::layout::{self, Place};
+
+/// `key` sorts as the manifest does. The files of one `tree` are sampled together, in the order of `rank`.
+const SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS files (
+        key BLOB PRIMARY KEY, size INTEGER, mtime INTEGER, tree INTEGER, rank INTEGER, state TEXT,
+        schema INTEGER, shape INTEGER, rows INTEGER, is_exact INTEGER, reason TEXT
+    ) WITHOUT ROWID;
+    CREATE INDEX IF NOT EXISTS waiting ON files (tree, rank) WHERE state = 'waiting';
+    CREATE TABLE IF NOT EXISTS schemas (id INTEGER PRIMARY KEY, json TEXT);
+    CREATE TABLE IF NOT EXISTS results (name TEXT PRIMARY KEY, stamp TEXT, json TEXT);
+    CREATE TABLE IF NOT EXISTS digests (key BLOB PRIMARY KEY, size INTEGER, mtime INTEGER, digest BLOB) WITHOUT ROWID;";
+
+/// A file's columns, as many files share them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Schema {
+    pub columns: Vec<Column>,
+    pub dialect: Option<Dialect>,
+}
+
+/// What is known about a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum State {
+    /// `shape` is the same for all files that can form one table.
+    Read {
+        schema: i64,
+        shape: i64,
+        rows: Rows,
+    },
+    /// The file is sound, but holds no table.
+    Other,
+    /// The file was left out of the sample.
+    Unsampled,
+    Skipped {
+        reason: String,
+        may_pass: bool,
+    },
+}
+
+/// What a read has found, before its schema is stored.
+pub(crate) enum Finding {
+    Header(Header),
+    Plain(State),
+}
+
+pub(crate) struct Cache(Connection);
+
+fn hash(text: &str) -> i64 {
+    i64::from_le_bytes(*Digest::of(text.as_bytes()).as_bytes().first_chunk().expect("a digest has 32 bytes"))
+}
+
+fn path_of(row: &Row<'_>) -> Result<RelativePath> {
+    let text = String::from_utf8_lossy(&row.get::<_, Vec<u8>>(0)?).replace('\0', "/");
+    RelativePath::parse(&text).map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()))
+}
+
+fn file_of(row: &Row<'_>) -> Result<File> {
+    Ok(File { size: row.get::<_, i64>(1)?.cast_unsigned(), mtime_ns: row.get(2)?, mode: 0, digest: None })
+}
+
+/// Files have the same shape if their columns have the same names, in any order. The shards of a model have different
+/// tensors, so they are recognised by their own names.
+fn shape(path: &RelativePath, format: Format, columns: &[Column]) -> i64 {
+    if format == Format::Safetensors {
+        return hash(&layout::name(path.as_str()).replace(|c: char| c.is_ascii_digit(), ""));
+    }
+    let mut names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+    names.sort_unstable();
+    hash(&names.join("\0"))
+}
+
+impl Cache {
+    /// Opens the cache, and empties it if it was filled under another `basis`.
+    pub fn open(file: &Path, basis: &str) -> Result<Self> {
+        let open = || {
+            let cache = Self(open_exclusive(file, Durability::Later)?);
+            cache.0.execute_batch(SCHEMA)?;
+            if cache.result::<()>("basis", basis)?.is_none() {
+                cache.0.execute_batch(
+                    "DELETE FROM files; DELETE FROM schemas; DELETE FROM results; DELETE FROM digests",
+                )?;
+            }
+            // This write also keeps the file from being deleted as unused.
+            cache.put_result("basis", basis, &())?;
+            Ok(cache)
+        };
+        open().or_else(|error| if Self::remove_if_damaged(file, &error) { open() } else { Err(error) })
+    }
+
+    /// Returns whether the error shows damage.
+    pub fn remove_if_damaged(file: &Path, error: &rusqlite::Error) -> bool {
+        let is_damaged =
+            matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase));
+        // If the file cannot be removed, the next attempt to open it reports the damage.
+        is_damaged && std::fs::remove_file(file).is_ok()
+    }
+
+    /// The result that was stored under a name with this stamp.
+    pub fn result<T: DeserializeOwned>(&self, name: &str, stamp: &str) -> Result<Option<T>> {
+        let mut select = self.0.prepare_cached("SELECT json FROM results WHERE name = ?1 AND stamp = ?2")?;
+        let json: Option<String> = select.query_row([name, stamp], |row| row.get(0)).optional()?;
+        Ok(json.and_then(|json| serde_json::from_str(&json).ok()))
+    }
+
+    pub fn put_result(&self, name: &str, stamp: &str, result: &impl Serialize) -> Result<()> {
+        let json = serde_json::to_string(result).unwrap_or_default();
+        self.0.prepare_cached("REPLACE INTO results VALUES (?1, ?2, ?3)")?.execute([name, stamp, &json]).map(drop)
+    }
+
+    /// Makes `files` the only ones from the path after `after` up to the last of them, or up to the end if `is_last`. Those
+    /// that are new or have changed then wait to be read.
+    pub fn replace(&self, after: &RelativePath, files: &[(RelativePath, File, Format)], is_last: bool) -> Result<()> {
+        let transaction = self.0.unchecked_transaction()?;
+        // No key has the byte FF, because paths are UTF-8.
+        let last = files.last().filter(|_| !is_last).map_or_else(|| vec![0xff], |(path, ..)| path.sort_key());
+        let mut select = self.0.prepare_cached("SELECT key, size, mtime FROM files WHERE key > ?1 AND key <= ?2")?;
+        let mut is_known = vec![false; files.len()];
+        let mut gone = Vec::new();
+        let keys: Vec<Vec<u8>> = files.iter().map(|(path, ..)| path.sort_key()).collect();
+        let mut rows = select.query((after.sort_key(), last))?;
+        while let Some(row) = rows.next()? {
+            let key: Vec<u8> = row.get(0)?;
+            let stored = file_of(row)?;
+            match keys.binary_search(&key) {
+                Ok(at) => is_known[at] = files[at].1.size == stored.size && files[at].1.mtime_ns == stored.mtime_ns,
+                Err(_) => gone.push(key),
+            }
+        }
+        drop(rows);
+        for key in gone {
+            self.0.prepare_cached("DELETE FROM files WHERE key = ?1")?.execute([key])?;
+        }
+        let mut insert = self.0.prepare_cached(
+            "REPLACE INTO files (key, size, mtime, tree, rank, state) VALUES (?1, ?2, ?3, ?4, ?5, 'waiting')",
+        )?;
+        for ((path, file, format), _) in files.iter().zip(is_known).filter(|(_, is_known)| !is_known) {
+            let tree = hash(&format!("{format:?} {}", Place::of(path.as_str()).directory));
+            insert.execute((path.sort_key(), file.size.cast_signed(), file.mtime_ns, tree, hash(path.as_str())))?;
+        }
+        transaction.commit()
+    }
+
+    /// Has the files read again that the source did not give.
+    pub fn retry_unavailable(&self) -> Result<()> {
+        self.0.execute("UPDATE files SET state = 'waiting' WHERE state = 'unavailable'", []).map(drop)
+    }
+
+    /// The first `limit` files that wait to be read: one of each tree, then another one of each, and so on. Any
+    /// beginning of this list is therefore a fair sample.
+    pub fn waiting(&self, limit: u64) -> Result<Vec<(RelativePath, File)>> {
+        let mut select = self.0.prepare(
+            "SELECT key, size, mtime, row_number() OVER (PARTITION BY tree ORDER BY rank) AS turn FROM files
+             WHERE state = 'waiting' ORDER BY turn, rank LIMIT ?1",
+        )?;
+        select
+            .query_map([i64::try_from(limit).unwrap_or(i64::MAX)], |row| Ok((path_of(row)?, file_of(row)?)))?
+            .collect()
+    }
+
+    pub fn record(&self, findings: Vec<(RelativePath, Format, Finding)>) -> Result<()> {
+        let transaction = self.0.unchecked_transaction()?;
+        let mut update = self.0.prepare_cached(
+            "UPDATE files SET (state, schema, shape, rows, is_exact, reason) = (?2, ?3, ?4, ?5, ?6, ?7) WHERE key = ?1",
+        )?;
+        for (path, format, finding) in findings {
+            let state = match finding {
+                Finding::Plain(state) => state,
+                Finding::Header(Header { columns, rows, dialect }) => {
+                    let shape = shape(&path, format, &columns);
+                    State::Read { schema: self.put_schema(&Schema { columns, dialect })?, shape, rows }
+                }
+            };
+            let key = path.sort_key();
+            match state {
+                State::Read { schema, shape, rows } => {
+                    let count = rows.count().map(|count| i64::try_from(count).unwrap_or(i64::MAX));
+                    update.execute((key, "read", schema, shape, count, matches!(rows, Rows::Exact(_)), ""))?
+                }
+                State::Other => update.execute((key, "other", 0, 0, 0, false, ""))?,
+                State::Unsampled => update.execute((key, "unsampled", 0, 0, 0, false, ""))?,
+                State::Skipped { reason, may_pass } => {
+                    update.execute((key, if may_pass { "unavailable" } else { "invalid" }, 0, 0, 0, false, reason))?
+                }
+            };
+        }
+        transaction.commit()
+    }
+
+    fn put_schema(&self, schema: &Schema) -> Result<i64> {
+        let json = serde_json::to_string(schema).unwrap_or_default();
+        let id = hash(&json);
+        self.0.prepare_cached("INSERT OR IGNORE INTO schemas VALUES (?1, ?2)")?.execute((id, json))?;
+        Ok(id)
+    }
+
+    /// Leaves the files that still wait out of the sample for good. Only a tree of which nothing was read gets another
+    /// chance with the next version.
+    pub fn end_sample(&self) -> Result<()> {
+        self.0.execute_batch(
+            "UPDATE files SET state = 'unsampled' WHERE state = 'waiting'
+                 AND tree IN (SELECT tree FROM files WHERE state NOT IN ('waiting', 'unsampled'));
+             UPDATE files SET state = 'waiting' WHERE state = 'unsampled'
+                 AND tree NOT IN (SELECT tree FROM files WHERE state NOT IN ('waiting', 'unsampled'));
+             DELETE FROM schemas WHERE id NOT IN (SELECT schema FROM files WHERE state = 'read');",
+        )
+    }
+
+    /// Visits the files in the order of the manifest, each with its size.
+    pub fn visit(&self, mut visit: impl FnMut(&RelativePath, u64, State)) -> Result<()> {
+        let mut select = self
+            .0
+            .prepare("SELECT key, size, mtime, state, schema, shape, rows, is_exact, reason FROM files ORDER BY key")?;
+        let mut rows = select.query([])?;
+        while let Some(row) = rows.next()? {
+            let state = match row.get::<_, String>(3)?.as_str() {
+                "read" => {
+                    let rows = match row.get::<_, Option<i64>>(6)?.map(i64::cast_unsigned) {
+                        Some(count) if row.get(7)? => Rows::Exact(count),
+                        Some(count) => Rows::Estimated(count),
+                        None => Rows::Unknown,
+                    };
+                    State::Read { schema: row.get(4)?, shape: row.get(5)?, rows }
+                }
+                "other" => State::Other,
+                "waiting" | "unsampled" => State::Unsampled,
+                name => State::Skipped { reason: row.get(8)?, may_pass: name == "unavailable" },
+            };
+            visit(&path_of(row)?, file_of(row)?.size, state);
+        }
+        Ok(())
+    }
+
+    pub fn schema(&self, id: i64) -> Result<Schema> {
+        let mut select = self.0.prepare_cached("SELECT json FROM schemas WHERE id = ?1")?;
+        Ok(serde_json::from_str(&select.query_row([id], |row| row.get::<_, String>(0))?).unwrap_or_default())
+    }
+
+    pub fn digest(&self, path: &RelativePath, file: &File) -> Result<Option<Digest>> {
+        let mut select =
+            self.0.prepare_cached("SELECT digest FROM digests WHERE key = ?1 AND size = ?2 AND mtime = ?3")?;
+        let key = (path.sort_key(), file.size.cast_signed(), file.mtime_ns);
+        select.query_row(key, |row| row.get(0).map(Digest::from_bytes)).optional()
+    }
+
+    pub fn put_digest(&self, path: &RelativePath, file: &File, digest: Digest) -> Result<()> {
+        let mut insert = self.0.prepare_cached("REPLACE INTO digests VALUES (?1, ?2, ?3, ?4)")?;
+        insert.execute((path.sort_key(), file.size.cast_signed(), file.mtime_ns, digest.as_bytes())).map(drop)
+    }
+}

@@ -1,0 +1,268 @@
+//! The steps that describe one version.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use fluvial_base::contents::{Contents, Readme, Table};
+use fluvial_base::manifest::{Digest, Entry, File, Item, RelativePath, Root, lookup, walk};
+use fluvial_transfer::BlockStore;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cache::{Cache, Finding, State};
+use crate::error::{Error, Unread};
+use crate::formats::{Format, decode_text};
+use crate::grouping::{Group, Grouping};
+use crate::layout::is_ignored;
+use crate::logs::Logs;
+use crate::source::Sources;
+
+/// How many files go into the cache in one transaction, before and after they are read.
+const LISTED_AT_ONCE: usize = 4096;
+const READ_AT_ONCE: usize = 64;
+const MAX_README_BYTES: u64 = 64 << 10;
+/// The names of a README in lower case, the preferred one first.
+const READMES: [&str; 5] = ["readme.md", "readme.markdown", "readme.rst", "readme.txt", "readme"];
+/// The room in a description: for tables, and for their text.
+const MAX_TABLES: usize = 1000;
+const MAX_TABLE_BYTES: usize = 2 << 20;
+
+/// A version whose files are to be read.
+pub struct Request<'a> {
+    /// The root of its manifest, whose blocks must be in `blocks`.
+    pub root: Root,
+    pub blocks: &'a BlockStore,
+    /// The file in which the results for the dataset are kept.
+    pub cache: &'a Path,
+    /// Results are used again only while this text stays the same. It changes when a file may have changed although its
+    /// size and time have not.
+    pub basis: &'a str,
+}
+
+impl Request<'_> {
+    /// Runs `work` with the cache. A cache that turns out to be damaged is removed, so that the next attempt succeeds.
+    pub(crate) fn with_cache<T>(&self, work: impl FnOnce(&Cache) -> Result<T, Error>) -> Result<T, Error> {
+        let outcome = work(&Cache::open(self.cache, self.basis)?);
+        if let Err(Error::Cache(error)) = &outcome {
+            Cache::remove_if_damaged(self.cache, error);
+        }
+        outcome
+    }
+
+    /// The version's regular files, in the order of their paths.
+    pub(crate) fn files(&self) -> impl Iterator<Item = Result<(RelativePath, File), Error>> {
+        walk(self.root, self.blocks.getter()).filter_map(|entry| match entry {
+            Ok((path, Entry::File(file))) => Some(Ok((path, file))),
+            Ok(_) => None,
+            Err(error) => Some(Err(error.into())),
+        })
+    }
+}
+
+/// Describes a version. The files that the sources have refused are tried again whenever `attempt` has a new value.
+pub fn describe(request: &Request<'_>, attempt: &str, sources: &Sources) -> Result<Contents, Error> {
+    request.with_cache(|cache| {
+        if cache.result::<()>("attempt", attempt)?.is_none() {
+            cache.retry_unavailable()?;
+            cache.put_result("attempt", attempt, &())?;
+        }
+        let mut description = Description { request, sources, cache, grouping: Grouping::default() };
+        // The README and the logs come first, because they say the most for their share of the budget.
+        let (logs, readme) = description.survey()?;
+        let readme = description.read_readme(readme)?;
+        let logged_tables = description.read_logs(&logs)?;
+        description.list_files(&logs)?;
+        description.read_headers()?;
+        let (tables, omitted_tables) = description.tables(logged_tables, &logs)?;
+        let Grouping { skipped, skipped_files, .. } = description.grouping;
+        Ok(Contents { tables, omitted_tables, readme, skipped, skipped_files })
+    })
+}
+
+struct Description<'a> {
+    request: &'a Request<'a>,
+    sources: &'a Sources,
+    cache: &'a Cache,
+    grouping: Grouping,
+}
+
+impl Description<'_> {
+    /// Finds the logs and the README. This takes a walk of its own, because a table's data may sort before its log.
+    fn survey(&self) -> Result<(Logs, Option<(RelativePath, File)>), Error> {
+        let mut logs = Logs::default();
+        let mut readmes = Vec::new();
+        for entry in self.request.files() {
+            self.sources.check_running()?;
+            let (path, file) = entry?;
+            logs.add(&path, file);
+            if let Some(rank) = READMES.iter().position(|name| name.eq_ignore_ascii_case(path.as_str())) {
+                readmes.push((rank, (path, file)));
+            }
+        }
+        Ok((logs, readmes.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, readme)| readme)))
+    }
+
+    /// The result for `path`, which `read` makes unless the cache has it for the same `stamp`. Returns `None` and notes
+    /// the reason if there is no result.
+    fn cached<T: Serialize + DeserializeOwned>(
+        &mut self,
+        path: &str,
+        stamp: &str,
+        read: impl FnOnce(&Sources) -> Result<T, Unread>,
+    ) -> Result<Option<T>, Error> {
+        let name = format!("/{path}");
+        let result = match self.cache.result::<Result<T, String>>(&name, stamp)? {
+            Some(known) => known,
+            None => match read(self.sources) {
+                Ok(found) => self.remember(&name, stamp, Ok(found))?,
+                Err(Unread::Invalid(reason)) => self.remember(&name, stamp, Err(reason))?,
+                Err(Unread::Unavailable(reason)) => Err(reason),
+                Err(Unread::OverBudget) => Err("the budget did not reach it".to_owned()),
+                Err(Unread::Failed(error)) => return Err(error),
+            },
+        };
+        Ok(result.map_err(|reason| self.grouping.skip(path, 1, &reason)).ok())
+    }
+
+    fn remember<T: Serialize>(&self, name: &str, stamp: &str, result: T) -> Result<T, Error> {
+        self.cache.put_result(name, stamp, &result)?;
+        Ok(result)
+    }
+
+    fn read_readme(&mut self, found: Option<(RelativePath, File)>) -> Result<Option<Readme>, Error> {
+        let Some((path, file)) = found else { return Ok(None) };
+        self.cached(path.as_str(), &format!("{} {}", file.size, file.mtime_ns), |sources| {
+            let bytes = sources.file(&path, file)?.read(0, MAX_README_BYTES)?;
+            let text = decode_text(&bytes).0.into_owned();
+            Ok(Readme { path: path.as_str().to_owned(), text, truncated: file.size > MAX_README_BYTES })
+        })
+    }
+
+    fn read_logs(&mut self, logs: &Logs) -> Result<Vec<Table>, Error> {
+        let mut tables = Vec::new();
+        for (directory, log) in logs.readable.iter().filter(|(directory, _)| !is_ignored(directory)) {
+            let stamp = Digest::of(format!("{log:?}").as_bytes()).to_string();
+            tables.extend(self.cached(directory, &stamp, |sources| log.read(directory, sources))?);
+        }
+        Ok(tables)
+    }
+
+    /// Brings the cache's list of files in line with the version.
+    fn list_files(&self, logs: &Logs) -> Result<(), Error> {
+        let mut after = RelativePath::root();
+        let mut batch = Vec::new();
+        for entry in self.request.files() {
+            self.sources.check_running()?;
+            let (path, file) = entry?;
+            let Some(format) = path.name().and_then(Format::of) else { continue };
+            if is_ignored(path.as_str()) || logs.covers(path.as_str()) {
+                continue;
+            }
+            batch.push((path.clone(), file, format));
+            if batch.len() == LISTED_AT_ONCE {
+                self.cache.replace(&after, &std::mem::take(&mut batch), false)?;
+                after = path;
+            }
+        }
+        Ok(self.cache.replace(&after, &batch, true)?)
+    }
+
+    /// Reads the files that are new or have changed, until the budget ends.
+    fn read_headers(&self) -> Result<(), Error> {
+        let sources = self.sources;
+        for batch in self.cache.waiting(sources.left().requests)?.chunks(READ_AT_ONCE) {
+            let results = sources.for_each(batch, |(path, file)| {
+                let format = path.name().and_then(Format::of)?;
+                Some((path.clone(), format, sources.file(path, *file).and_then(|file| format.read(&file))))
+            });
+            let mut findings = Vec::new();
+            let mut failure = None;
+            let mut is_over_budget = false;
+            for (path, format, result) in results.into_iter().flatten() {
+                let skipped = |reason, may_pass| Finding::Plain(State::Skipped { reason, may_pass });
+                match result {
+                    Ok(header) => {
+                        findings.push((path, format, header.map_or(Finding::Plain(State::Other), Finding::Header)))
+                    }
+                    Err(Unread::Invalid(reason)) => findings.push((path, format, skipped(reason, false))),
+                    Err(Unread::Unavailable(reason)) => findings.push((path, format, skipped(reason, true))),
+                    Err(Unread::OverBudget) => is_over_budget = true,
+                    Err(Unread::Failed(error)) => failure = Some(error),
+                }
+            }
+            self.cache.record(findings)?;
+            if let Some(error) = failure {
+                return Err(error);
+            } else if is_over_budget {
+                break;
+            }
+        }
+        Ok(self.cache.end_sample()?)
+    }
+
+    /// Returns the tables that fit into a description, and the number of the others.
+    fn tables(&mut self, logged: Vec<Table>, logs: &Logs) -> Result<(Vec<Table>, u64), Error> {
+        self.cache.visit(|path, size, state| {
+            if let Some(format) = path.name().and_then(Format::of) {
+                self.grouping.add(path.as_str(), size, format, state);
+            }
+        })?;
+        let load = |id| self.cache.schema(id);
+        let groups = self.grouping.groups(&load)?;
+        let total = logged.len() + groups.len();
+        let mut room = Room { bytes: MAX_TABLE_BYTES, ..Room::default() };
+        logged.into_iter().take(MAX_TABLES).for_each(|table| room.add(table, None));
+        for group in groups.iter().take(MAX_TABLES - room.tables.len()) {
+            let mut table = group.table(&load)?;
+            if logs.may_be_dead(&table.load_path) {
+                let note = "its log is not read, so it is unknown which files are live".to_owned();
+                table = Table { files: None, bytes: None, rows: None, rows_estimated: false, note, ..table };
+            } else if let Some(directory) = self.loadable_directory(group, &table)? {
+                table.load_path = directory;
+            }
+            room.add(table, Some(group));
+        }
+        room.tables.sort_by(|one, other| one.path.cmp(&other.path));
+        let omitted = (total - room.tables.len()) as u64;
+        Ok((room.tables, omitted))
+    }
+
+    /// The directory of a Parquet table, if a reader that is given it finds only the table's files.
+    fn loadable_directory(&self, group: &Group, table: &Table) -> Result<Option<String>, Error> {
+        let Some(directory) = group.own_directory().filter(|_| table.format == Format::Parquet.name()) else {
+            return Ok(None);
+        };
+        let get = self.request.blocks.getter();
+        let path = RelativePath::parse(directory).unwrap_or_else(|_| RelativePath::root());
+        let Some(Item::Directory { block, .. }) = lookup(self.request.root, &path, &get)? else { return Ok(None) };
+        let mut visible = 0;
+        for entry in walk(block.hash.into(), &get) {
+            let (path, entry) = entry?;
+            visible += u64::from(!entry.is_directory() && !path.components().any(|name| name.starts_with(['.', '_'])));
+        }
+        Ok((Some(visible) == table.files).then(|| directory.to_owned()))
+    }
+}
+
+/// The tables of a description.
+#[derive(Default)]
+struct Room {
+    tables: Vec<Table>,
+    paths: BTreeSet<String>,
+    /// How much text still fits.
+    bytes: usize,
+}
+
+impl Room {
+    /// Adds a table if it fits, under a path that no other table has.
+    fn add(&mut self, mut table: Table, group: Option<&Group>) {
+        let size = serde_json::to_string(&table).map_or(usize::MAX, |json| json.len());
+        let Some(left) = self.bytes.checked_sub(size) else { return };
+        self.bytes = left;
+        let pattern = group.map_or_else(|| table.path.clone(), Group::pattern);
+        let mut paths =
+            [table.path.clone(), pattern.clone()].into_iter().chain((2..).map(|it| format!("{pattern} ({it})")));
+        table.path = paths.find(|path| self.paths.insert(path.clone())).unwrap_or_default();
+        self.tables.push(table);
+    }
+}

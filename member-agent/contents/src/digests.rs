@@ -1,0 +1,91 @@
+//! Reads the files of a version that have no digest, and builds the version's manifest with their digests.
+
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Root, TreeBuilder, walk};
+
+use crate::cache::Cache;
+use crate::describe::Request;
+use crate::error::{Error, Unread};
+use crate::source::Sources;
+
+/// The size of one read. All readers together hold 16 MiB.
+const STEP: u64 = 1 << 20;
+/// How many files are read before their digests are saved, unless fewer have this many bytes.
+const BATCH_FILES: usize = 256;
+const BATCH_BYTES: u64 = 16 << 30;
+
+/// A version's manifest with all digests that could be computed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Digested {
+    pub root: Root,
+    /// The number of files that still have no digest.
+    pub missing: u64,
+    /// One of those files, with the reason.
+    pub example: Option<String>,
+}
+
+/// Computes the missing digests. Those that an interrupted call has computed are not computed again.
+pub fn add_digests(request: &Request<'_>, sources: &Sources) -> Result<Digested, Error> {
+    request.with_cache(|cache| {
+        let mut example = None;
+        let mut batch: Vec<(RelativePath, File)> = Vec::new();
+        for entry in request.files() {
+            sources.check_running()?;
+            let (path, file) = entry?;
+            if file.digest.is_none() && cache.digest(&path, &file)?.is_none() {
+                batch.push((path, file));
+                if batch.len() == BATCH_FILES || batch.iter().map(|(_, file)| file.size).sum::<u64>() > BATCH_BYTES {
+                    example = example.or(read_batch(&std::mem::take(&mut batch), sources, cache)?);
+                }
+            }
+        }
+        example = example.or(read_batch(&batch, sources, cache)?);
+        let (root, missing) = build(request, cache)?;
+        Ok(Digested { root, missing, example })
+    })
+}
+
+/// Saves the digests of the files that can be read. Returns one of the others, with the reason.
+fn read_batch(batch: &[(RelativePath, File)], sources: &Sources, cache: &Cache) -> Result<Option<String>, Error> {
+    let mut example = None;
+    let mut failure = None;
+    for (path, file, result) in
+        sources.for_each(batch, |(path, file)| (path.clone(), *file, read(sources, path, *file)))
+    {
+        match result {
+            Ok(digest) => cache.put_digest(&path, &file, digest)?,
+            Err(Unread::Invalid(why) | Unread::Unavailable(why)) => {
+                example = Some(format!("{:?}: {why}", path.as_str()))
+            }
+            Err(Unread::Failed(error)) => failure = Some(error),
+            // Only a failure ends the budget here.
+            Err(Unread::OverBudget) => {}
+        }
+    }
+    failure.map_or(Ok(example), Err)
+}
+
+fn read(sources: &Sources, path: &RelativePath, file: File) -> Result<Digest, Unread> {
+    let source = sources.file(path, file)?;
+    let mut hasher = blake3::Hasher::new();
+    for offset in (0..file.size).step_by(STEP as usize) {
+        hasher.update(&source.read(offset, STEP)?);
+    }
+    Ok(Digest::from_bytes(*hasher.finalize().as_bytes()))
+}
+
+/// Returns the root of the new manifest, and the number of its files without a digest.
+fn build(request: &Request<'_>, cache: &Cache) -> Result<(Root, u64), Error> {
+    request.blocks.in_batches(|put| {
+        let mut builder = TreeBuilder::new(|_, block| put(block));
+        let mut missing = 0;
+        for entry in walk(request.root, request.blocks.getter()) {
+            let (path, mut entry) = entry?;
+            if let Entry::File(file @ File { digest: None, .. }) = &mut entry {
+                file.digest = cache.digest(&path, file)?;
+                missing += u64::from(file.digest.is_none());
+            }
+            builder.push(&path, entry)?;
+        }
+        Ok((builder.finish()?.root, missing))
+    })
+}

@@ -1,0 +1,93 @@
+//! The formats whose headers are read, and what a header tells. A file's name decides its format.
+//!
+//! Invariant: only one thread of the process holds a large header or decodes one, so the memory for that is needed once.
+
+mod arrow;
+mod arrow_types;
+mod delimited;
+mod header;
+mod json_lines;
+mod parquet;
+mod safetensors;
+mod text;
+mod thrift;
+mod values;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+pub(crate) use self::header::{Header, MAX_HEADER_BYTES, Rows, exclusively};
+pub(crate) use self::text::decode as decode_text;
+pub(crate) use self::thrift::check_schema as check_parquet_schema;
+pub(crate) use self::values::{NULL, text_type, wider};
+use crate::error::Unread;
+use crate::source::SourceFile;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Format {
+    Parquet,
+    Arrow,
+    Csv,
+    Tsv,
+    JsonLines,
+    /// A file named `.json`, which is a table only if it has several lines with an object each.
+    Json,
+    Safetensors,
+}
+
+impl Format {
+    pub fn of(name: &str) -> Option<Self> {
+        let name = name.to_ascii_lowercase();
+        let (stem, extension) = name.rsplit_once('.')?;
+        let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd");
+        let extension = if is_compressed { stem.rsplit_once('.')?.1 } else { extension };
+        match extension {
+            "csv" => Some(Self::Csv),
+            "tsv" | "tab" => Some(Self::Tsv),
+            "jsonl" | "ndjson" => Some(Self::JsonLines),
+            "json" => Some(Self::Json),
+            // Writers name the codec inside a Parquet file in this way too.
+            "parquet" | "parq" | "pq" => Some(Self::Parquet),
+            "arrow" | "arrows" | "feather" | "ipc" if !is_compressed => Some(Self::Arrow),
+            "safetensors" if !is_compressed => Some(Self::Safetensors),
+            _ => None,
+        }
+    }
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Parquet => "parquet",
+            Self::Arrow => "arrow",
+            Self::Csv => "csv",
+            Self::Tsv => "tsv",
+            Self::JsonLines | Self::Json => "jsonl",
+            Self::Safetensors => "safetensors",
+        }
+    }
+
+    /// Whether the types of columns are inferred from their values.
+    pub const fn infers_types(self) -> bool {
+        matches!(self, Self::Csv | Self::Tsv | Self::JsonLines | Self::Json)
+    }
+
+    /// Reads a file's header. Returns `None` for a file that is sound but holds no table.
+    pub fn read(self, file: &SourceFile<'_>) -> Result<Option<Header>, Unread> {
+        let header = without_panic(|| match self {
+            Self::Parquet => parquet::read(file).map(Some),
+            Self::Arrow => arrow::read(file).map(Some),
+            Self::Csv => text::read(file, |text| delimited::parse(text, b',')),
+            Self::Tsv => text::read(file, |text| delimited::parse(text, b'\t')),
+            Self::JsonLines => text::read(file, json_lines::parse),
+            Self::Json => match text::read(file, json_lines::parse) {
+                Err(Unread::Invalid(_)) => Ok(None),
+                read => Ok(read?.filter(|header| !matches!(header.rows, Rows::Exact(0 | 1)))),
+            },
+            Self::Safetensors => safetensors::read(file).map(Some),
+        })?;
+        header.map(Header::within_limits).transpose()
+    }
+}
+
+/// Runs a parser. The libraries panic on some damaged files.
+pub(crate) fn without_panic<T>(parse: impl FnOnce() -> Result<T, Unread>) -> Result<T, Unread> {
+    catch_unwind(AssertUnwindSafe(parse)).unwrap_or_else(|_| Err(Unread::invalid("it is damaged")))
+}

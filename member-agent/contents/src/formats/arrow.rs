@@ -1,0 +1,148 @@
+//! Reads the schema of an Arrow file (also known as Feather) or stream. Neither has a count of all rows, so the rows of
+//! the first record batches are counted.
+
+use arrow_ipc::convert::try_fb_to_schema;
+use arrow_ipc::{Message, root_as_footer_with_opts, root_as_message_with_opts};
+use bytes::Bytes;
+use flatbuffers::VerifierOptions;
+use fluvial_base::contents::Column;
+
+use super::arrow_types;
+use super::header::{Header, MAX_HEADER_BYTES, Rows, check_length, exclusively};
+use crate::error::Unread;
+use crate::source::SourceFile;
+
+/// Since Arrow 0.15, these bytes precede the length of each message.
+pub(super) const CONTINUATION: [u8; 4] = [0xff; 4];
+const MAGIC: &[u8] = b"ARROW1";
+/// A file of up to this size is read whole.
+const HEAD_BYTES: u64 = 512 << 10;
+/// How much is read for a message of unknown length.
+const MESSAGE_BYTES: u64 = 16 << 10;
+/// The most requests for the record batches of one file.
+const MAX_REQUESTS: usize = 16;
+
+fn damaged() -> Unread {
+    Unread::invalid("its Arrow metadata is damaged, or it is in another format")
+}
+
+/// Parts of a message may be shared, so that a small message decodes to a huge schema.
+fn limits() -> VerifierOptions {
+    VerifierOptions { max_apparent_size: 2 * MAX_HEADER_BYTES as usize, ..VerifierOptions::default() }
+}
+
+pub(super) fn message(bytes: &[u8]) -> Result<Message<'_>, Unread> {
+    root_as_message_with_opts(&limits(), bytes).map_err(|_| damaged())
+}
+
+fn columns(schema: Option<arrow_ipc::Schema<'_>>) -> Result<Vec<Column>, Unread> {
+    let schema = try_fb_to_schema(schema.ok_or_else(damaged)?).map_err(|_| damaged())?;
+    Ok(arrow_types::columns(&schema))
+}
+
+pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
+    let head = file.read(0, if file.size() <= HEAD_BYTES { HEAD_BYTES } else { MESSAGE_BYTES })?;
+    if head.starts_with(b"FEA1") {
+        return Err(Unread::invalid("it has version 1 of the Feather format, which is not read"));
+    }
+    let mut messages = Messages { file, head, requests: 0 };
+    if messages.head.starts_with(MAGIC) { messages.of_file() } else { messages.of_stream() }
+}
+
+/// The offset and the length of a record batch.
+type Extent = (u64, u64);
+
+/// What the metadata of one message says.
+struct Summary {
+    rows: u64,
+    /// Where the next message begins.
+    end: u64,
+    schema: Option<Vec<Column>>,
+}
+
+struct Messages<'a> {
+    file: &'a SourceFile<'a>,
+    head: Bytes,
+    requests: usize,
+}
+
+impl Messages<'_> {
+    fn of_file(&mut self) -> Result<Header, Unread> {
+        let (columns, batches) = self.footer()?;
+        let total = batches.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add);
+        let mut rows = 0_u64;
+        let mut counted_bytes = 0_u64;
+        for (offset, bytes) in batches {
+            if self.requests >= MAX_REQUESTS {
+                break;
+            }
+            rows = rows.saturating_add(self.summary(offset)?.ok_or_else(damaged)?.rows);
+            counted_bytes = counted_bytes.saturating_add(bytes);
+        }
+        Ok(Header { columns, rows: Rows::extrapolate(rows, counted_bytes, total), dialect: None })
+    }
+
+    fn footer(&self) -> Result<(Vec<Column>, Vec<Extent>), Unread> {
+        let mut tail = self.file.tail(MESSAGE_BYTES)?;
+        let length = tail.strip_suffix(MAGIC).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
+        let length = u64::from(u32::from_le_bytes(*length)) + 10;
+        check_length("footer", length, self.file.size())?;
+        let _exclusive = exclusively();
+        if length > tail.len() as u64 {
+            tail = self.file.tail(length)?;
+        }
+        let footer = &tail[tail.len() - length as usize..tail.len() - 10];
+        let footer = root_as_footer_with_opts(&limits(), footer).map_err(|_| damaged())?;
+        let extent = |block: &arrow_ipc::Block| {
+            let length = block.bodyLength().saturating_add(block.metaDataLength().into());
+            (block.offset().cast_unsigned(), length.max(1).cast_unsigned())
+        };
+        Ok((columns(footer.schema())?, footer.recordBatches().iter().flatten().map(extent).collect()))
+    }
+
+    fn of_stream(&mut self) -> Result<Header, Unread> {
+        let first = self.summary(0)?.ok_or_else(damaged)?;
+        let columns = first.schema.ok_or_else(damaged)?;
+        let mut rows = 0_u64;
+        let mut offset = first.end;
+        while offset < self.file.size() && self.requests < MAX_REQUESTS {
+            let next = self.summary(offset)?;
+            rows = rows.saturating_add(next.as_ref().map_or(0, |next| next.rows));
+            offset = next.map_or(self.file.size(), |next| next.end);
+        }
+        if offset > self.file.size() {
+            return Err(Unread::invalid("it is incomplete: it ends within a record batch"));
+        }
+        Ok(Header { columns, rows: Rows::extrapolate(rows, offset, self.file.size()), dialect: None })
+    }
+
+    /// Reads the message at `offset`. Returns `None` at the mark that ends a stream.
+    fn summary(&mut self, offset: u64) -> Result<Option<Summary>, Unread> {
+        let is_in_head = self.head.len() as u64 == self.file.size() || offset == 0;
+        let mut bytes = if is_in_head {
+            self.head.slice(offset.min(self.head.len() as u64) as usize..)
+        } else {
+            self.requests += 1;
+            self.file.read(offset, MESSAGE_BYTES)?
+        };
+        let start = if bytes.starts_with(&CONTINUATION) { 8 } else { 4 };
+        let length = bytes.get(..start).and_then(<[u8]>::last_chunk::<4>).ok_or_else(damaged)?;
+        let length = u64::from(u32::from_le_bytes(*length)) + start as u64;
+        if length == start as u64 {
+            return Ok(None);
+        } else if length > self.file.size() - offset {
+            return Err(damaged());
+        }
+        check_length("metadata", length, self.file.size())?;
+        let _exclusive = exclusively();
+        if length > bytes.len() as u64 {
+            bytes = self.file.read(offset, length)?;
+        }
+        let message = message(&bytes[start..length as usize])?;
+        Ok(Some(Summary {
+            rows: message.header_as_record_batch().map_or(0, |batch| batch.length().max(0).cast_unsigned()),
+            end: (offset + length).saturating_add(message.bodyLength().max(0).cast_unsigned()),
+            schema: message.header_as_schema().map(|schema| columns(Some(schema))).transpose()?,
+        }))
+    }
+}

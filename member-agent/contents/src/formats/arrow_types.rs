@@ -1,0 +1,57 @@
+//! Writes Arrow's types as PyArrow does, because that is where people know them from.
+
+use arrow_schema::{DataType, Field, Schema, TimeUnit};
+use fluvial_base::contents::Column;
+
+pub(super) fn columns(schema: &Schema) -> Vec<Column> {
+    schema.fields().iter().map(|field| Column::new(field.name(), name(field.data_type()))).collect()
+}
+
+fn member(field: &Field) -> String {
+    format!("{}: {}{}", field.name(), name(field.data_type()), if field.is_nullable() { "" } else { " not null" })
+}
+
+const fn unit(unit: TimeUnit) -> &'static str {
+    match unit {
+        TimeUnit::Second => "s",
+        TimeUnit::Millisecond => "ms",
+        TimeUnit::Microsecond => "us",
+        TimeUnit::Nanosecond => "ns",
+    }
+}
+
+fn name(data_type: &DataType) -> String {
+    match data_type {
+        DataType::Boolean => "bool".to_owned(),
+        DataType::Float16 => "halffloat".to_owned(),
+        DataType::Float32 => "float".to_owned(),
+        DataType::Float64 => "double".to_owned(),
+        DataType::Utf8 => "string".to_owned(),
+        DataType::LargeUtf8 => "large_string".to_owned(),
+        DataType::Utf8View => "string_view".to_owned(),
+        DataType::LargeBinary => "large_binary".to_owned(),
+        DataType::BinaryView => "binary_view".to_owned(),
+        DataType::FixedSizeBinary(bytes) => format!("fixed_size_binary[{bytes}]"),
+        DataType::Date32 => "date32[day]".to_owned(),
+        DataType::Date64 => "date64[ms]".to_owned(),
+        DataType::Time32(of) => format!("time32[{}]", unit(*of)),
+        DataType::Time64(of) => format!("time64[{}]", unit(*of)),
+        DataType::Duration(of) => format!("duration[{}]", unit(*of)),
+        DataType::Timestamp(of, None) => format!("timestamp[{}]", unit(*of)),
+        DataType::Timestamp(of, Some(zone)) => format!("timestamp[{}, tz={zone}]", unit(*of)),
+        DataType::List(item) => format!("list<{}>", member(item)),
+        DataType::LargeList(item) => format!("large_list<{}>", member(item)),
+        DataType::FixedSizeList(item, length) => format!("fixed_size_list<{}>[{length}]", member(item)),
+        DataType::Struct(fields) => {
+            format!("struct<{}>", fields.iter().map(|field| member(field)).collect::<Vec<_>>().join(", "))
+        }
+        DataType::Map(entries, _) if let DataType::Struct(fields) = entries.data_type() => {
+            format!("map<{}>", fields.iter().map(|field| name(field.data_type())).collect::<Vec<_>>().join(", "))
+        }
+        DataType::Dictionary(indices, values) => {
+            format!("dictionary<values={}, indices={}>", name(values), name(indices))
+        }
+        // The integers, the decimals, `null` and `binary` differ only in case.
+        other => other.to_string().to_lowercase(),
+    }
+}

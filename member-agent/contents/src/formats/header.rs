@@ -1,0 +1,89 @@
+//! What the header of one file tells, and the limits on headers.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use fluvial_base::contents::{Column, Dialect};
+use fluvial_base::text::number;
+
+use crate::error::Unread;
+
+/// The longest footer, header or log file that is read.
+pub(crate) const MAX_HEADER_BYTES: u64 = 8 << 20;
+pub(super) const MAX_COLUMNS: usize = 20_000;
+/// Longer names and types are cut.
+const MAX_NAME_BYTES: usize = 256;
+const MAX_TYPE_BYTES: usize = 1024;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub columns: Vec<Column>,
+    pub rows: Rows,
+    pub dialect: Option<Dialect>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rows {
+    Exact(u64),
+    Estimated(u64),
+    Unknown,
+}
+
+impl Rows {
+    /// The rows of `total` bytes, of which `read` bytes had `counted` rows.
+    pub fn extrapolate(counted: u64, read: u64, total: u64) -> Self {
+        if read >= total {
+            return Self::Exact(counted);
+        }
+        let estimate = (u128::from(counted) * u128::from(total)).checked_div(read.into()).filter(|_| counted > 0);
+        estimate.map_or(Self::Unknown, |rows| Self::Estimated(u64::try_from(rows).unwrap_or(u64::MAX)))
+    }
+
+    pub const fn count(self) -> Option<u64> {
+        match self {
+            Self::Exact(rows) | Self::Estimated(rows) => Some(rows),
+            Self::Unknown => None,
+        }
+    }
+}
+
+impl Header {
+    pub fn within_limits(mut self) -> Result<Self, Unread> {
+        if self.columns.len() > MAX_COLUMNS {
+            return Err(too_many_columns());
+        }
+        for column in &mut self.columns {
+            cut(&mut column.name, MAX_NAME_BYTES);
+            cut(&mut column.data_type, MAX_TYPE_BYTES);
+        }
+        Ok(self)
+    }
+}
+
+fn cut(text: &mut String, limit: usize) {
+    if text.len() > limit {
+        text.truncate(text.floor_char_boundary(limit));
+        text.push('…');
+    }
+}
+
+pub(super) fn too_many_columns() -> Unread {
+    Unread::invalid(format!("it has more than {} columns", number(MAX_COLUMNS as u64)))
+}
+
+/// Refuses a header that is longer than its file or than the limit. `what` is the format's word for it.
+pub(super) fn check_length(what: &str, length: u64, file_size: u64) -> Result<(), Unread> {
+    if length > file_size {
+        Err(Unread::invalid(format!("it is damaged: its {what} is longer than the file")))
+    } else if length > MAX_HEADER_BYTES {
+        let limit = MAX_HEADER_BYTES >> 20;
+        Err(Unread::invalid(format!("its {what} has {} bytes, and at most {limit} MiB are read", number(length))))
+    } else {
+        Ok(())
+    }
+}
+
+/// The permission to hold a large header and to decode one. It also keeps descriptions to one processor.
+pub(crate) fn exclusively() -> MutexGuard<'static, ()> {
+    static DECODING: Mutex<()> = Mutex::new(());
+    DECODING.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,69 @@
+//! Finds the columns of JSON Lines: the keys of the objects, in the order in which they first appear.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::contents::Column;
+use serde_json::value::RawValue;
+
+use super::header::{Header, Rows};
+use super::text::Text;
+use super::values::{NULL, STRING, text_type, wider};
+use crate::error::Unread;
+
+/// How many rows decide the columns and their types.
+const TYPE_ROWS: u64 = 20_480;
+/// Objects with more keys than this are maps, and the keys of a map are values. DuckDB has the same limit.
+const MAX_KEYS: usize = 200;
+
+pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
+    let text = if file.is_whole { file.text } else { file.text.rfind('\n').map_or("", |end| &file.text[..end]) };
+    // The position and the type of each key.
+    let mut keys: BTreeMap<String, (usize, &str)> = BTreeMap::new();
+    let mut count = 0;
+    let mut fields = 0;
+    for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
+        count += 1;
+        if count > TYPE_ROWS {
+            continue;
+        }
+        let line = without_python_numbers(line);
+        let object = serde_json::from_str::<BTreeMap<String, &RawValue>>(&line);
+        let object = object.map_err(|_| Unread::invalid(format!("its line {} is not a JSON object", index + 1)))?;
+        let mut members: Vec<_> = object.into_iter().collect();
+        members.sort_by_key(|(_, value)| value.get().as_ptr());
+        fields += members.len();
+        for (key, value) in members {
+            let position = keys.len();
+            let (_, known) = keys.entry(key).or_insert((position, NULL));
+            *known = wider(known, json_type(value.get()));
+        }
+    }
+    if count == 0 {
+        return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
+    }
+    let is_map = keys.len() > MAX_KEYS && fields * 10 < keys.len() * count.min(TYPE_ROWS) as usize;
+    let mut keys: Vec<_> = keys.into_iter().collect();
+    keys.sort_by_key(|(_, (position, _))| *position);
+    let columns = keys.into_iter().map(|(name, (_, data_type))| Column::new(name, data_type));
+    let columns = if is_map { vec![Column::new("json", "map")] } else { columns.collect() };
+    Ok(Some(Header { columns, rows: Rows::Exact(count), dialect: None }))
+}
+
+/// Python writes `NaN` and `Infinity`, which JSON lacks. Replacing them inside a string as well changes no type.
+fn without_python_numbers(line: &str) -> String {
+    [": NaN", ":NaN", ", NaN", "[NaN", ": Infinity", ": -Infinity"].into_iter().fold(line.to_owned(), |line, word| {
+        if line.contains(word) { line.replace(word, &format!("{}0.5", &word[..1])) } else { line }
+    })
+}
+
+fn json_type(value: &str) -> &'static str {
+    match value.as_bytes().first() {
+        Some(b'{') => "struct",
+        Some(b'[') => "list",
+        Some(b'"') => match text_type(value.trim_matches('"')) {
+            time @ ("date" | "timestamp" | "time") => time,
+            _ => STRING,
+        },
+        _ => text_type(value),
+    }
+}

@@ -1,0 +1,36 @@
+//! Reads the header of a safetensors file. Each tensor becomes a column, whose type includes its shape.
+
+use std::collections::BTreeMap;
+
+use fluvial_base::contents::Column;
+use serde::Deserialize;
+
+use super::header::{Header, Rows, check_length, exclusively};
+use crate::error::Unread;
+use crate::source::SourceFile;
+
+/// How much is read first. Most headers are shorter.
+const HEAD_BYTES: u64 = 64 << 10;
+
+/// An entry of the header. The entry `__metadata__` has free text in place of these fields.
+#[derive(Deserialize)]
+struct Tensor {
+    dtype: Option<String>,
+    shape: Option<Vec<u64>>,
+}
+
+pub(super) fn read(file: &SourceFile<'_>) -> Result<Header, Unread> {
+    let damaged = || Unread::invalid("its safetensors header is damaged, or it is in another format");
+    let mut head = file.read(0, HEAD_BYTES)?;
+    let length = head.first_chunk::<8>().filter(|_| head.get(8) == Some(&b'{')).ok_or_else(damaged)?;
+    let end = u64::from_le_bytes(*length).saturating_add(8);
+    check_length("header", end, file.size())?;
+    let _exclusive = exclusively();
+    if end > head.len() as u64 {
+        head = file.read(0, end)?;
+    }
+    let tensors: BTreeMap<String, Tensor> = serde_json::from_slice(&head[8..end as usize]).map_err(|_| damaged())?;
+    let column =
+        |(name, tensor): (String, Tensor)| Some(Column::new(name, format!("{}{:?}", tensor.dtype?, tensor.shape?)));
+    Ok(Header { columns: tensors.into_iter().filter_map(column).collect(), rows: Rows::Unknown, dialect: None })
+}

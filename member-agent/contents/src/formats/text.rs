@@ -1,0 +1,103 @@
+//! Reads the beginning of a text file: decompresses it, decodes it, and extrapolates the rows that a parser finds.
+
+use std::borrow::Cow;
+use std::io::{self, Read};
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
+use super::header::{Header, Rows, exclusively};
+use crate::error::Unread;
+use crate::source::SourceFile;
+
+/// How much of a file is read. A block of bzip2, which decodes only as a whole, is rarely longer.
+const HEAD_BYTES: u64 = 512 << 10;
+/// How much of the text in a compressed file is parsed.
+const MAX_TEXT_BYTES: u64 = 4 << 20;
+/// The largest window that a decoder may ask for: that of `xz -9`. It fills no more of it than it decodes.
+const MAX_WINDOW_LOG: u32 = 27;
+
+/// The beginning of a text.
+pub(super) struct Text<'a> {
+    pub text: &'a str,
+    /// If this is false, the last line may be cut off.
+    pub is_whole: bool,
+    /// Python's name for the encoding, unless that is UTF-8.
+    pub encoding: Option<&'static str>,
+}
+
+/// Parses a file's beginning. The parser counts the rows that it has seen.
+pub(super) fn read(
+    file: &SourceFile<'_>,
+    parse: impl FnOnce(&Text<'_>) -> Result<Option<Header>, Unread>,
+) -> Result<Option<Header>, Unread> {
+    let head = file.read(0, HEAD_BYTES)?;
+    let _exclusive = exclusively();
+    let (bytes, consumed) = decompress(&head, head.len() as u64 == file.size())?;
+    let (text, encoding) = decode(&bytes);
+    if text.contains('\0') {
+        return Err(Unread::invalid("it is not text"));
+    } else if text.starts_with("version https://git-lfs.github.com/") {
+        return Err(Unread::invalid("it is a pointer of Git LFS, and not the file itself"));
+    }
+    let Some(header) = parse(&Text { text: &text, is_whole: consumed == file.size(), encoding })? else {
+        return Ok(None);
+    };
+    let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), consumed, file.size());
+    Ok(Some(Header { rows, ..header }))
+}
+
+/// Decompresses the beginning of a file if it is compressed, whatever its name says. Also returns how many bytes of the
+/// file the result stands for.
+fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unread> {
+    let damaged = |_| Unread::invalid("it cannot be decompressed: it is damaged or incomplete");
+    let mut rest = head;
+    let decoder: Box<dyn Read + '_> = match head {
+        [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(&mut rest)),
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => Box::new(bzip2::bufread::MultiBzDecoder::new(&mut rest)),
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
+            Box::new(lzma_rust2::XzReader::new_mem_limit(&mut rest, true, 1 << (MAX_WINDOW_LOG - 10)))
+        }
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            let mut decoder = zstd::Decoder::with_buffer(&mut rest).map_err(damaged)?;
+            decoder.window_log_max(MAX_WINDOW_LOG).map_err(damaged)?;
+            Box::new(decoder)
+        }
+        _ => return Ok((head.into(), head.len() as u64)),
+    };
+    let mut text = Vec::new();
+    let ended = read_in_steps(decoder.take(MAX_TEXT_BYTES), &mut text);
+    let consumed = (head.len() - rest.len()) as u64;
+    match ended {
+        // The decoder may have taken all of its input before it reached the limit.
+        Ok(()) if text.len() as u64 == MAX_TEXT_BYTES => Ok((text.into(), consumed.min(head.len() as u64 - 1))),
+        Ok(()) => Ok((text.into(), head.len() as u64)),
+        Err(_) if !is_whole && !text.is_empty() => Ok((text.into(), consumed)),
+        Err(error) => Err(damaged(error)),
+    }
+}
+
+/// Like `read_to_end`. A decoder drops the output of the call in which its input ends, so each call asks for little.
+fn read_in_steps(mut decoder: impl Read, text: &mut Vec<u8>) -> io::Result<()> {
+    let mut buffer = [0; 8192];
+    loop {
+        match decoder.read(&mut buffer)? {
+            0 => return Ok(()),
+            length => text.extend_from_slice(&buffer[..length]),
+        }
+    }
+}
+
+/// Decodes text, which may end within a character. Text without a byte order mark that is not UTF-8 is taken for
+/// Windows-1252, in which spreadsheets save it. Also returns Python's name for any encoding but UTF-8.
+pub(crate) fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
+    let is_utf_8 = str::from_utf8(bytes).err().is_none_or(|error| error.error_len().is_none());
+    let (encoding, name) = match (Encoding::for_bom(bytes), bytes) {
+        (Some((encoding, _)), _) if encoding == UTF_8 => (UTF_8, None),
+        (Some((encoding, _)), _) => (encoding, Some("utf-16")),
+        (None, [1..=0x7f, 0, 1..=0x7f, 0, ..]) => (UTF_16LE, Some("utf-16-le")),
+        (None, [0, 1..=0x7f, 0, 1..=0x7f, ..]) => (UTF_16BE, Some("utf-16-be")),
+        _ if is_utf_8 => (UTF_8, None),
+        _ => (WINDOWS_1252, Some("cp1252")),
+    };
+    (encoding.decode_with_bom_removal(bytes).0, name)
+}

@@ -1,0 +1,42 @@
+//! Infers the types of columns from values that are written as text.
+
+use jiff::civil::{Date, DateTime, Time};
+
+/// The type of a column in which no value was seen.
+pub(crate) const NULL: &str = "null";
+pub(super) const STRING: &str = "string";
+
+/// The narrowest type that holds a value.
+pub(crate) fn text_type(value: &str) -> &'static str {
+    let value = value.trim();
+    let digits = value.strip_prefix(['-', '+']).unwrap_or(value).as_bytes();
+    match digits {
+        // These are pandas' usual marks of a missing value.
+        _ if matches!(value, "" | "NA" | "N/A" | "n/a" | "#N/A" | "NaN" | "nan" | "null" | "NULL" | "None") => NULL,
+        [_, _, _, _, b'-', _, _, b'-', _, _] if value.parse::<Date>().is_ok() => "date",
+        [_, _, _, _, b'-', _, _, b'-', _, _, b' ' | b'T', ..] if is_timestamp(value) => "timestamp",
+        [_, _, b':', _, _, b':', ..] if value.parse::<Time>().is_ok() => "time",
+        // A leading zero marks a code, such as a postal one.
+        [b'0', b'0'..=b'9', ..] => STRING,
+        [b'0'..=b'9', ..] if value.parse::<i64>().is_ok() => "int64",
+        [b'0'..=b'9' | b'.', ..] if value.parse::<f64>().is_ok() => "double",
+        _ if value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false") => "bool",
+        _ => STRING,
+    }
+}
+
+fn is_timestamp(value: &str) -> bool {
+    value.trim_end_matches('Z').parse::<DateTime>().is_ok()
+}
+
+/// The narrowest type that holds the values of two inferred types.
+pub(crate) fn wider<'a>(one: &'a str, other: &'a str) -> &'a str {
+    match (one, other) {
+        _ if one == other => one,
+        (NULL, only) | (only, NULL) => only,
+        ("int64", "double") | ("double", "int64") => "double",
+        ("date", "timestamp") | ("timestamp", "date") => "timestamp",
+        ("list" | "struct" | "json", _) | (_, "list" | "struct" | "json") => "json",
+        _ => STRING,
+    }
+}

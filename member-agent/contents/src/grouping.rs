@@ -1,0 +1,377 @@
+//! Makes tables of files. Pure, apart from the function that loads a schema.
+//!
+//! A table is the highest directory below which all files of one format have the same column names. In a directory with
+//! several such sets of names, each set is a table, and so is each subdirectory. Directories that name partitions or
+//! dates count as part of the directory above them.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use fluvial_base::contents::{Column, PartitionRange, Skipped, Table};
+use fluvial_base::text::count;
+
+use crate::cache::{Schema, State};
+use crate::formats::{Format, NULL, Rows, text_type, wider};
+use crate::layout::{Place, ancestors};
+
+/// These limits bound the memory. What lies beyond them is counted.
+const MAX_PARTS: usize = 50_000;
+pub(crate) const MAX_SKIPPED: usize = 1000;
+/// The most schemas that decide a table's columns, and the most shapes of a partitioned directory that are compared.
+const MAX_SCHEMAS: usize = 1000;
+const MAX_SHAPES: usize = 32;
+
+/// Files that belong to one table.
+#[derive(Debug, Default)]
+struct Part {
+    files: u64,
+    bytes: u64,
+    /// The rows that are known, and the size of the files that have them.
+    rows: u64,
+    counted_bytes: u64,
+    counted_files: u64,
+    has_estimates: bool,
+    skipped_files: u64,
+    /// The ids of the schemas, in the order of their first files.
+    schemas: Vec<i64>,
+    first_path: String,
+    last_path: String,
+    partitions: u64,
+    last_partition: String,
+    partition_columns: Vec<Column>,
+}
+
+/// Orders the values of a partition column, as numbers if they are such.
+fn compare_values(one: &str, other: &str) -> Ordering {
+    match (one.parse::<i64>(), other.parse::<i64>()) {
+        (Ok(one), Ok(other)) => one.cmp(&other),
+        _ => one.cmp(other),
+    }
+}
+
+impl Part {
+    fn add_file(&mut self, path: &str, size: u64, place: &Place<'_>) {
+        self.files += 1;
+        self.bytes += size;
+        if self.first_path.is_empty() {
+            path.clone_into(&mut self.first_path);
+        }
+        path.clone_into(&mut self.last_path);
+        if place.partition != self.last_partition && place.values().next().is_some() {
+            self.partitions += 1;
+            place.partition.clone_into(&mut self.last_partition);
+            for (name, value) in place.values() {
+                let data_type = value.as_deref().map_or(NULL, text_type);
+                let range = PartitionRange { first: value.clone(), last: value };
+                self.add_partition_column(Column { partition: Some(range), ..Column::new(name, data_type) });
+            }
+        }
+    }
+
+    fn add_partition_column(&mut self, new: Column) {
+        let Some(known) = self.partition_columns.iter_mut().find(|known| known.name == new.name) else {
+            // A directory's name can have an equals sign for other reasons, so the names need a limit too.
+            return self.partition_columns.extend((self.partition_columns.len() < MAX_SHAPES).then_some(new));
+        };
+        known.data_type = wider(&known.data_type, &new.data_type).to_owned();
+        let ranges = [known.partition.take(), new.partition].into_iter().flatten();
+        let values: Vec<String> = ranges.flat_map(|range| [range.first, range.last]).flatten().collect();
+        known.partition = Some(PartitionRange {
+            first: values.iter().min_by(|one, other| compare_values(one, other)).cloned(),
+            last: values.iter().max_by(|one, other| compare_values(one, other)).cloned(),
+        });
+    }
+
+    fn add_schema(&mut self, id: i64) {
+        if self.schemas.len() < MAX_SCHEMAS && !self.schemas.contains(&id) {
+            self.schemas.push(id);
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.files += other.files;
+        self.bytes += other.bytes;
+        self.rows = self.rows.saturating_add(other.rows);
+        self.counted_bytes += other.counted_bytes;
+        self.counted_files += other.counted_files;
+        self.has_estimates |= other.has_estimates;
+        self.skipped_files += other.skipped_files;
+        self.partitions += other.partitions;
+        other.schemas.into_iter().for_each(|id| self.add_schema(id));
+        other.partition_columns.into_iter().for_each(|column| self.add_partition_column(column));
+        if self.first_path.is_empty() || (!other.first_path.is_empty() && other.first_path < self.first_path) {
+            self.first_path = other.first_path;
+        }
+        self.last_path = std::mem::take(&mut self.last_path).max(other.last_path);
+    }
+}
+
+/// The files of one format in one directory.
+#[derive(Debug, Default)]
+struct Directory {
+    by_shape: BTreeMap<i64, Part>,
+    /// The files whose shape is unknown. They count towards the directory's largest table.
+    unread: Part,
+    /// Some of the files hold no table, so the unread ones probably do not either.
+    has_others: bool,
+    /// All files, for the partitions. The shapes share them.
+    partitions: u64,
+    last_partition: String,
+}
+
+/// A table before its columns are loaded.
+pub(crate) struct Group {
+    format: Format,
+    /// The lowest directory that holds all files.
+    directory: String,
+    /// The directory holds other tables of this format too.
+    is_shared: bool,
+    part: Part,
+}
+
+#[derive(Default)]
+pub(crate) struct Grouping {
+    directories: BTreeMap<(Format, String), Directory>,
+    parts: usize,
+    pub skipped: Vec<Skipped>,
+    pub skipped_files: u64,
+}
+
+impl Grouping {
+    pub fn skip(&mut self, path: &str, files: u64, reason: &str) {
+        self.skipped_files += files;
+        if self.skipped.len() < MAX_SKIPPED {
+            self.skipped.push(Skipped { path: path.to_owned(), reason: reason.to_owned() });
+        }
+    }
+
+    /// Adds a file. The files must come in the order of their paths.
+    pub fn add(&mut self, path: &str, size: u64, format: Format, state: State) {
+        let place = Place::of(path);
+        let key = (format, place.directory.to_owned());
+        let known = self.directories.get(&key);
+        let is_new = match state {
+            State::Read { shape, .. } => known.is_none_or(|directory| !directory.by_shape.contains_key(&shape)),
+            _ => known.is_none(),
+        };
+        if is_new && self.parts >= MAX_PARTS {
+            if state != State::Other && format != Format::Json {
+                self.skip(path, 1, "the dataset has too many directories with tables");
+            }
+            return;
+        }
+        self.parts += usize::from(is_new);
+        if let State::Skipped { reason, .. } = &state {
+            self.skip(path, 1, reason);
+        }
+        let directory = self.directories.entry(key).or_default();
+        if matches!(state, State::Read { .. } | State::Unsampled) && place.partition != directory.last_partition {
+            directory.partitions += 1;
+            place.partition.clone_into(&mut directory.last_partition);
+        }
+        match state {
+            State::Read { schema, shape, rows } => {
+                let part = directory.by_shape.entry(shape).or_default();
+                part.add_file(path, size, &place);
+                part.add_schema(schema);
+                if let Some(count) = rows.count() {
+                    part.rows = part.rows.saturating_add(count);
+                    part.counted_bytes += size;
+                    part.counted_files += 1;
+                }
+                part.has_estimates |= !matches!(rows, Rows::Exact(_));
+            }
+            State::Unsampled => directory.unread.add_file(path, size, &place),
+            State::Skipped { .. } => directory.unread.skipped_files += 1,
+            State::Other => directory.has_others = true,
+        }
+    }
+
+    /// Forms the tables, ordered by directory.
+    pub fn groups<E>(&mut self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Vec<Group>, E> {
+        let mut directories = std::mem::take(&mut self.directories);
+        for directory in directories.values_mut() {
+            directory.join_evolved_shapes(load)?;
+        }
+        // The only shape below each directory, or `None` if there are several.
+        let mut shapes: BTreeMap<(Format, String), Option<i64>> = BTreeMap::new();
+        for ((format, path), directory) in &directories {
+            for (shape, above) in directory.by_shape.keys().flat_map(|it| ancestors(path).map(move |above| (it, above)))
+            {
+                let known = shapes.entry((*format, above.to_owned())).or_insert(Some(*shape));
+                known.take_if(|known| known != shape);
+            }
+        }
+        let mut groups: BTreeMap<(String, Format, i64), Group> = BTreeMap::new();
+        for ((format, path), directory) in directories {
+            let only_shape = |above: &str| shapes.get(&(format, above.to_owned())).copied().flatten();
+            // Each directory of safetensors is a model of its own, such as one checkpoint.
+            let height = if format == Format::Safetensors { 1 } else { usize::MAX };
+            let top = ancestors(&path).take(height).filter_map(|above| Some((above, only_shape(above)?))).last();
+            for (shape, part) in directory.into_parts() {
+                let Some(shape) = shape.or(top.map(|(_, shape)| shape)) else {
+                    if part.files > 0 && format != Format::Json {
+                        self.skip(&part.first_path, part.files, "the budget did not reach the files of its directory");
+                    }
+                    continue;
+                };
+                let new = || Group { format, directory: path.clone(), is_shared: top.is_none(), part: Part::default() };
+                let key = (top.map_or(path.as_str(), |(top, _)| top).to_owned(), format, shape);
+                let group = groups.entry(key).or_insert_with(new);
+                // A directory with only skipped files is not where the table is.
+                if group.part.files == 0 {
+                    group.directory.clone_from(&path);
+                } else if part.files > 0 {
+                    let common =
+                        ancestors(&path).find(|above| ancestors(&group.directory).any(|other| other == *above));
+                    group.directory = common.unwrap_or_default().to_owned();
+                }
+                group.part.merge(part);
+            }
+        }
+        Ok(groups.into_values().collect())
+    }
+}
+
+impl Directory {
+    /// Joins the shapes of a partitioned directory that share at least half of their columns. Such a table has gained or
+    /// lost columns over time.
+    fn join_evolved_shapes<E>(&mut self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<(), E> {
+        if !(2..=MAX_SHAPES).contains(&self.by_shape.len()) || self.by_shape.values().any(|part| part.partitions == 0) {
+            return Ok(());
+        }
+        let mut parts: Vec<_> = std::mem::take(&mut self.by_shape).into_iter().collect();
+        parts.sort_by(|(_, one), (_, other)| one.first_path.cmp(&other.first_path));
+        let mut joined: Vec<(i64, BTreeSet<String>)> = Vec::new();
+        for (shape, part) in parts {
+            let names: BTreeSet<String> =
+                load(part.schemas[0])?.columns.into_iter().map(|column| column.name).collect();
+            let is_similar =
+                |known: &BTreeSet<String>| 2 * known.intersection(&names).count() >= known.len().max(names.len());
+            let similar = joined.iter().find(|(_, known)| is_similar(known)).map(|(shape, _)| *shape);
+            joined.push((similar.unwrap_or(shape), names));
+            self.by_shape.entry(similar.unwrap_or(shape)).or_default().merge(part);
+        }
+        Ok(())
+    }
+
+    /// The parts, each with its shape if that is known.
+    fn into_parts(mut self) -> Vec<(Option<i64>, Part)> {
+        if self.has_others && self.by_shape.is_empty() {
+            return Vec::new();
+        }
+        let Some(largest) = self.by_shape.values_mut().max_by_key(|part| part.bytes) else {
+            return vec![(None, self.unread)];
+        };
+        largest.merge(self.unread);
+        // Parts that were merged may have had files in the same partition.
+        largest.partitions = largest.partitions.min(self.partitions);
+        self.by_shape.into_iter().map(|(shape, part)| (Some(shape), part)).collect()
+    }
+}
+
+impl Group {
+    /// The directory that the table has to itself among the files of its format.
+    pub fn own_directory(&self) -> Option<&str> {
+        (!self.is_shared && (self.part.files > 1 || self.part.partitions > 0)).then_some(&self.directory)
+    }
+
+    /// A pattern for the table's files: what their paths begin with, and the extension of the first.
+    pub fn pattern(&self) -> String {
+        let Part { first_path, last_path, .. } = &self.part;
+        let shared = first_path.chars().zip(last_path.chars()).take_while(|(one, other)| one == other);
+        let prefix: String = shared.map(|(character, _)| character).collect();
+        let extension = first_path.rfind('.').map_or("", |at| &first_path[at..]);
+        // The digits that the files have in common would change with their number.
+        format!("{}*{extension}", prefix.trim_end_matches(|c: char| c.is_ascii_digit()))
+    }
+
+    pub fn table<E>(&self, load: &impl Fn(i64) -> Result<Schema, E>) -> Result<Table, E> {
+        let part = &self.part;
+        let path = match self.own_directory() {
+            Some(directory) => directory.to_owned(),
+            None if part.files == 1 => part.first_path.clone(),
+            None => self.pattern(),
+        };
+        let mut columns = Columns::default();
+        let mut dialect = None;
+        for id in &part.schemas {
+            let schema = load(*id)?;
+            dialect = dialect.or(schema.dialect);
+            schema.columns.into_iter().for_each(|column| columns.add(column, self.format.infers_types()));
+        }
+        let rows = match part.counted_files {
+            0 => Rows::Unknown,
+            counted if counted == part.files => Rows::Exact(part.rows),
+            _ => Rows::extrapolate(part.rows, part.counted_bytes, part.bytes.max(part.counted_bytes + 1)),
+        };
+        Ok(Table {
+            path,
+            format: self.format.name().to_owned(),
+            files: Some(part.files),
+            bytes: Some(part.bytes),
+            rows: rows.count(),
+            rows_estimated: rows.count().is_some() && (part.has_estimates || part.counted_files < part.files),
+            partitions: (part.partitions > 0).then_some(part.partitions),
+            columns: columns.finish(&part.partition_columns, dialect.is_some()),
+            note: self.note(),
+            load_path: part.first_path.clone(),
+            dialect,
+        })
+    }
+
+    fn note(&self) -> String {
+        let Part { files, counted_files, skipped_files, has_estimates, .. } = self.part;
+        let sample = match counted_files {
+            0 => None,
+            _ if counted_files < files => {
+                Some(format!("the rows are estimated from {}", count(counted_files, "file", "files")))
+            }
+            _ => has_estimates.then(|| "the rows are estimated from the beginnings of the files".to_owned()),
+        };
+        let skipped = (skipped_files > 0)
+            .then(|| format!("{} beside it could not be read", count(skipped_files, "file", "files")));
+        Vec::from_iter(sample.into_iter().chain(skipped)).join("; ")
+    }
+}
+
+/// The columns of several files, in the order in which they first appear.
+#[derive(Default)]
+struct Columns {
+    all: Vec<Column>,
+    positions: BTreeMap<String, usize>,
+}
+
+impl Columns {
+    /// Beyond this many columns, a table is too large for the description anyway.
+    const LIMIT: usize = 200_000;
+
+    fn add(&mut self, column: Column, is_inferred: bool) {
+        let Some(known) = self.positions.get(&column.name).map(|at| &mut self.all[*at].data_type) else {
+            if self.all.len() < Self::LIMIT {
+                self.positions.insert(column.name.clone(), self.all.len());
+                self.all.push(column);
+            }
+            return;
+        };
+        if is_inferred || known == NULL || column.data_type == NULL {
+            *known = wider(known, &column.data_type).to_owned();
+        } else if !known.split(" or ").any(|one| one == column.data_type) && known.matches(" or ").count() < 3 {
+            *known += &format!(" or {}", column.data_type);
+        }
+    }
+
+    /// Adds the partition columns. In delimited text, a column without values is one of text.
+    fn finish(mut self, partition_columns: &[Column], is_delimited: bool) -> Vec<Column> {
+        for column in self.all.iter_mut().filter(|column| is_delimited && column.data_type == NULL) {
+            "string".clone_into(&mut column.data_type);
+        }
+        for column in partition_columns {
+            match self.positions.get(&column.name) {
+                Some(at) => self.all[*at].partition.clone_from(&column.partition),
+                None => self.all.push(column.clone()),
+            }
+        }
+        self.all
+    }
+}

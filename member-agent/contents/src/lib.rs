@@ -1,0 +1,29 @@
+//! ⑤ Finds out what the files of a version contain, from their headers: its tables with their columns, and its README.
+//! On request it also computes the digests that the version lacks.
+//!
+//! Reading order: [`mod@describe`] runs the steps. [`cache`] remembers each file's header, so that only changed files are
+//! read. [`source`] reads within the budget, [`formats`] parses, and [`grouping`] makes tables of files. [`logs`] reads
+//! the tables that have a log.
+//!
+//! Invariants: neither a result nor a reason for skipping a file has a value of any row; a header is used only if its
+//! file still has the size and time that the version records.
+//!
+//! Everything here blocks the thread.
+
+mod cache;
+mod describe;
+mod digests;
+mod error;
+mod formats;
+mod grouping;
+mod layout;
+mod logs;
+mod source;
+
+pub use self::describe::{Request, describe};
+pub use self::digests::{Digested, add_digests};
+pub use self::error::Error;
+pub use self::source::{Budget, Sources};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! Tables whose log says which of their files are live: Delta Lake and Iceberg. Only the log of such a table is read.
+
+mod delta;
+mod iceberg;
+mod nested_types;
+mod whole_file;
+
+use std::collections::BTreeMap;
+
+use fluvial_base::contents::Table;
+use fluvial_base::manifest::{File, RelativePath};
+
+use crate::error::Unread;
+use crate::formats::without_panic;
+use crate::layout::{ancestors, name, parent};
+use crate::source::Sources;
+
+/// The most tables with a log that are kept in memory. The files of further ones are described without a count.
+const MAX_LOGS: usize = 10_000;
+
+/// The files of a log that are needed for the table's latest state.
+#[derive(Debug)]
+pub(crate) enum Log {
+    Delta(delta::Log),
+    Iceberg(iceberg::Log),
+}
+
+/// The tables that have a log, by directory.
+#[derive(Default)]
+pub(crate) struct Logs {
+    pub readable: BTreeMap<String, Log>,
+    /// The directories of the tables whose log is not read. They hold files that are no longer live.
+    unread: Vec<String>,
+}
+
+impl Logs {
+    /// Notes a file if it is part of a log. The files must come in the order of their paths.
+    pub fn add(&mut self, path: &RelativePath, file: File) {
+        let Some(directory) = parent(path.as_str()) else { return };
+        let Some(table) = parent(directory) else { return };
+        let new = match name(directory) {
+            "_delta_log" => Log::Delta(delta::Log::default()),
+            "metadata" if iceberg::is_metadata(name(path.as_str())) => Log::Iceberg(iceberg::Log::default()),
+            ".hoodie" => return self.add_unread(table),
+            _ => return,
+        };
+        if self.readable.len() >= MAX_LOGS && !self.readable.contains_key(table) {
+            return self.add_unread(table);
+        }
+        match self.readable.entry(table.to_owned()).or_insert(new) {
+            Log::Delta(log) if name(directory) == "_delta_log" => log.add(path, file),
+            Log::Iceberg(log) if name(directory) == "metadata" => log.add(path, file),
+            // A table that has both logs is read by the first.
+            _ => {}
+        }
+    }
+
+    fn add_unread(&mut self, table: &str) {
+        if self.unread.last().is_none_or(|last| last != table) {
+            self.unread.push(table.to_owned());
+        }
+    }
+
+    /// Whether a file belongs to a table that is described by its log.
+    pub fn covers(&self, path: &str) -> bool {
+        !self.readable.is_empty() && ancestors(path).any(|above| self.readable.contains_key(above))
+    }
+
+    /// Whether a file belongs to a table whose log is not read.
+    pub fn may_be_dead(&self, path: &str) -> bool {
+        ancestors(path).any(|above| self.unread.iter().any(|table| table == above))
+    }
+}
+
+impl Log {
+    pub fn read(&self, directory: &str, sources: &Sources) -> Result<Table, Unread> {
+        let table = without_panic(|| match self {
+            Self::Delta(log) => log.read(sources),
+            Self::Iceberg(log) => log.read(sources),
+        })?;
+        Ok(Table { path: directory.to_owned(), load_path: directory.to_owned(), ..table })
+    }
+}

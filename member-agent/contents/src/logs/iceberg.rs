@@ -1,0 +1,99 @@
+//! Describes an Iceberg table by its newest metadata file, which has the schema and the totals of the current snapshot.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use fluvial_base::contents::Table;
+use fluvial_base::manifest::{File, RelativePath};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{nested_types, whole_file};
+use crate::error::Unread;
+use crate::formats::{MAX_HEADER_BYTES, exclusively};
+use crate::source::Sources;
+
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    newest: Option<(u64, (RelativePath, File))>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+struct Metadata {
+    /// Format version 1 may have only this schema.
+    schema: Value,
+    schemas: Vec<Value>,
+    current_schema_id: Option<i64>,
+    partition_specs: Vec<Value>,
+    default_spec_id: Option<i64>,
+    current_snapshot_id: Option<i64>,
+    snapshots: Vec<Snapshot>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+struct Snapshot {
+    snapshot_id: i64,
+    summary: BTreeMap<String, String>,
+}
+
+/// The number in a name such as `v3.metadata.json` or `00003-UUID.gz.metadata.json`.
+fn number(name: &str) -> Option<u64> {
+    let stem = name.trim_end_matches(".gz").strip_suffix(".metadata.json")?;
+    stem.trim_start_matches('v').split(['-', '.']).next()?.parse().ok()
+}
+
+pub(super) fn is_metadata(name: &str) -> bool {
+    number(name).is_some()
+}
+
+impl Log {
+    pub fn add(&mut self, path: &RelativePath, file: File) {
+        let Some(number) = path.name().and_then(number) else { return };
+        let is_newer = |(known, (_, other)): &(u64, (_, File))| (number, file.mtime_ns) > (*known, other.mtime_ns);
+        if self.newest.as_ref().is_none_or(is_newer) {
+            self.newest = Some((number, (path.clone(), file)));
+        }
+    }
+
+    pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
+        let damaged = || Unread::invalid("its newest Iceberg metadata is damaged");
+        let (_, newest) = self.newest.as_ref().ok_or_else(damaged)?;
+        let _exclusive = exclusively();
+        let mut json = Vec::from(whole_file::read(sources, newest)?);
+        if json.starts_with(&[0x1f, 0x8b]) {
+            let compressed = std::mem::take(&mut json);
+            let mut decoder = flate2::read::MultiGzDecoder::new(&compressed[..]).take(MAX_HEADER_BYTES + 1);
+            if decoder.read_to_end(&mut json).map_err(|_| damaged())? as u64 > MAX_HEADER_BYTES {
+                return Err(whole_file::too_large());
+            }
+        }
+        let metadata: Metadata = serde_json::from_slice(&json).map_err(|_| damaged())?;
+        Some(metadata.table()).filter(|table| !table.columns.is_empty()).ok_or_else(damaged)
+    }
+}
+
+impl Metadata {
+    fn table(&self) -> Table {
+        let schema = self.schemas.iter().find(|schema| schema["schema-id"].as_i64() == self.current_schema_id);
+        let spec = self.partition_specs.iter().find(|spec| spec["spec-id"].as_i64() == self.default_spec_id);
+        let partitioning = spec.and_then(|spec| spec["fields"].as_array()).map_or(&[][..], Vec::as_slice);
+        let is_partition =
+            |field: &Value| partitioning.iter().any(|by| by["source-id"] == field["id"] && by["transform"] != "void");
+        let snapshot = self.snapshots.iter().find(|snapshot| Some(snapshot.snapshot_id) == self.current_snapshot_id);
+        // A table without a snapshot is empty.
+        let total = |name: &str| snapshot.map_or(Some(0), |snapshot| snapshot.summary.get(name)?.parse::<u64>().ok());
+        let rows = total("total-records").filter(|_| total("total-delete-files").unwrap_or(0) == 0);
+        let note = if rows.is_some() { "" } else { "its metadata does not tell how many rows are live" };
+        Table {
+            format: "iceberg".to_owned(),
+            files: total("total-data-files"),
+            bytes: total("total-files-size"),
+            rows,
+            columns: nested_types::columns(schema.unwrap_or(&self.schema), is_partition),
+            note: note.to_owned(),
+            ..Table::default()
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Reads ranges of a version's files from the dataset's sources, within a budget of requests and bytes.
+
+use std::cell::OnceCell;
+use std::sync::{Mutex, PoisonError};
+
+use bytes::Bytes;
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::{Found, Reader, Tag};
+use fluvial_transfer::records::listing::OpenMount;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::error::{Error, Unread};
+
+/// How many files are read at a time.
+const READERS: usize = 16;
+const CHANGED: &str = "it has changed since the scan";
+
+/// Requests to the sources, and the bytes that they return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budget {
+    pub requests: u64,
+    pub bytes: u64,
+}
+
+impl Budget {
+    /// What the description of one version may use.
+    pub const PER_VERSION: Self = Self { requests: 20_000, bytes: 1 << 30 };
+    pub const UNLIMITED: Self = Self { requests: u64::MAX, bytes: u64::MAX };
+}
+
+/// The open sources of a dataset.
+pub struct Sources {
+    mounts: Vec<OpenMount>,
+    runtime: Handle,
+    cancel: CancellationToken,
+    left: Mutex<Budget>,
+}
+
+impl Sources {
+    /// Call this inside the runtime on which the requests are to run.
+    #[must_use]
+    pub fn new(mounts: Vec<OpenMount>, budget: Budget, cancel: CancellationToken) -> Self {
+        Self { mounts, runtime: Handle::current(), cancel, left: Mutex::new(budget) }
+    }
+
+    /// What is left of the budget.
+    #[must_use]
+    pub fn left(&self) -> Budget {
+        *self.left.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn check_running(&self) -> Result<(), Error> {
+        if self.cancel.is_cancelled() { Err(Error::Cancelled) } else { Ok(()) }
+    }
+
+    /// A file of the version. It is not requested yet.
+    pub(crate) fn file(&self, path: &RelativePath, recorded: File) -> Result<SourceFile<'_>, Unread> {
+        let above = self.mounts.iter().filter(|mount| path.strip_prefix(&mount.path).is_some());
+        let mount = above.max_by_key(|mount| mount.path.depth());
+        let mount = mount.ok_or_else(|| Unread::Unavailable("no source has it".to_owned()))?;
+        Ok(SourceFile {
+            sources: self,
+            backend: &*mount.backend,
+            path: mount.below(path),
+            recorded,
+            tag: OnceCell::new(),
+            whole: OnceCell::new(),
+        })
+    }
+
+    /// Calls `read` for each item, on several threads. The results are in no particular order.
+    pub(crate) fn for_each<I: Sync, T: Send>(&self, items: &[I], read: impl Fn(&I) -> T + Sync) -> Vec<T> {
+        let waiting = Mutex::new(items.iter());
+        let results = Mutex::new(Vec::new());
+        let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
+        std::thread::scope(|scope| {
+            for _ in 0..READERS.min(items.len()) {
+                scope.spawn(|| {
+                    while let Some(item) = next() {
+                        let result = read(item);
+                        results.lock().unwrap_or_else(PoisonError::into_inner).push(result);
+                    }
+                });
+            }
+        });
+        results.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes one request for at most `bytes`.
+    fn request<T>(&self, bytes: u64, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Unread> {
+        {
+            let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+            let requests = left.requests.checked_sub(1).ok_or(Unread::OverBudget)?;
+            *left = Budget { requests, bytes: left.bytes.checked_sub(bytes).ok_or(Unread::OverBudget)? };
+        }
+        match self.runtime.block_on(self.cancel.run_until_cancelled(call)) {
+            None => Err(Unread::Failed(Error::Cancelled)),
+            Some(Ok(answer)) => Ok(answer),
+            Some(Err(TransferError::Changed { .. } | TransferError::NotFound { .. })) => {
+                Err(Unread::Unavailable(CHANGED.to_owned()))
+            }
+            Some(Err(error)) if error.is_transient() || matches!(error, TransferError::CredentialsRefused { .. }) => {
+                // The other threads would each wait for the same failure.
+                *self.left.lock().unwrap_or_else(PoisonError::into_inner) = Budget { requests: 0, bytes: 0 };
+                Err(Unread::Failed(error.into()))
+            }
+            Some(Err(error)) => Err(Unread::Unavailable(chain(&error))),
+        }
+    }
+}
+
+/// One file, as the version records it. All of its reads see the same contents.
+pub(crate) struct SourceFile<'a> {
+    sources: &'a Sources,
+    backend: &'a dyn Reader,
+    path: RelativePath,
+    recorded: File,
+    tag: OnceCell<Tag>,
+    /// The contents, once a single read has covered them.
+    whole: OnceCell<Bytes>,
+}
+
+impl SourceFile<'_> {
+    pub fn size(&self) -> u64 {
+        self.recorded.size
+    }
+
+    /// Reads `length` bytes from `offset`, or fewer at the end of the file.
+    pub fn read(&self, offset: u64, length: u64) -> Result<Bytes, Unread> {
+        let offset = offset.min(self.size());
+        let length = length.min(self.size() - offset);
+        if length == 0 {
+            return Ok(Bytes::new());
+        }
+        if let Some(whole) = self.whole.get() {
+            return Ok(whole.slice(offset as usize..(offset + length) as usize));
+        }
+        let data = if length == self.size() {
+            // One request returns a whole file together with its size and time.
+            let (found, data) = self.sources.request(length, self.backend.fetch(&self.path, length))?;
+            self.check(&found)?;
+            data
+        } else {
+            self.sources.request(length, self.backend.read(&self.path, Some(self.tag()?), offset, length))?
+        };
+        if data.len() as u64 != length {
+            return Err(Unread::Unavailable(CHANGED.to_owned()));
+        }
+        if length == self.size() {
+            self.whole.get_or_init(|| data.clone());
+        }
+        Ok(data)
+    }
+
+    /// The last `length` bytes, or the whole file if it is shorter.
+    pub fn tail(&self, length: u64) -> Result<Bytes, Unread> {
+        self.read(self.size().saturating_sub(length), length)
+    }
+
+    fn tag(&self) -> Result<&Tag, Unread> {
+        if let Some(tag) = self.tag.get() {
+            return Ok(tag);
+        }
+        let found = self.sources.request(0, self.backend.stat(&self.path))?;
+        self.check(&found)?;
+        Ok(self.tag.get_or_init(|| found.tag))
+    }
+
+    fn check(&self, found: &Found) -> Result<(), Unread> {
+        let time = self.backend.capabilities().stored_time(self.recorded.mtime_ns);
+        match found.entry {
+            Entry::File(file) if file.size == self.size() && file.mtime_ns == time => Ok(()),
+            _ => Err(Unread::Unavailable(CHANGED.to_owned())),
+        }
+    }
+}

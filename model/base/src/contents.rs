@@ -1,0 +1,147 @@
+//! ⑦ What the files of a version contain: its tables with their columns, and its README.
+//!
+//! An agent makes this description from the files' headers, and it is stored as [text in blocks](crate::manifest::text).
+//! [`changes`] compares two descriptions, and [`loading`] writes a line of Python for one.
+//!
+//! Invariant: a description has no value of any row. The values of partitions come from paths.
+
+pub mod changes;
+pub mod loading;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::text::{TextWriter, pieces};
+use crate::manifest::{BlockHash, BuildError, ReadError, Root};
+
+/// The longest description that a hub decodes. Agents stay well below it.
+const MAX_BYTES: usize = 8 << 20;
+
+/// The description of one version.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Contents {
+    /// The tables, ordered by path.
+    pub tables: Vec<Table>,
+    /// The number of tables for which the description had no room.
+    pub omitted_tables: u64,
+    pub readme: Option<Readme>,
+    /// The first of the files that should hold a table or the README, but could not be read.
+    pub skipped: Vec<Skipped>,
+    /// The number of such files.
+    pub skipped_files: u64,
+}
+
+/// Files with the same columns in one tree.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Table {
+    /// Its file, its directory, or a pattern such as `data/train-*.csv`. No two tables of a version have the same.
+    pub path: String,
+    /// Such as `parquet`, `csv` or `delta`.
+    pub format: String,
+    /// `None` if the log of a Delta or Iceberg table does not tell.
+    pub files: Option<u64>,
+    pub bytes: Option<u64>,
+    pub rows: Option<u64>,
+    /// `rows` was extrapolated from some of the files, or from their beginnings.
+    pub rows_estimated: bool,
+    /// The number of partitions, if the table has partition columns.
+    pub partitions: Option<u64>,
+    pub columns: Vec<Column>,
+    /// What a reader should know about the count or the columns.
+    pub note: String,
+    /// A path that one call loads: the table's directory if that holds nothing else, and otherwise its first file.
+    pub load_path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dialect: Option<Dialect>,
+}
+
+/// A column of a table, or a tensor of a model.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Column {
+    pub name: String,
+    #[serde(rename = "type")]
+    pub data_type: String,
+    /// Set if the table is partitioned by this column.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partition: Option<PartitionRange>,
+}
+
+impl Column {
+    #[must_use]
+    pub fn new(name: impl Into<String>, data_type: impl Into<String>) -> Self {
+        Self { name: name.into(), data_type: data_type.into(), partition: None }
+    }
+}
+
+/// The lowest and the highest value of a partition column, if the paths show them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PartitionRange {
+    pub first: Option<String>,
+    pub last: Option<String>,
+}
+
+/// How a file of delimited text is written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Dialect {
+    pub delimiter: char,
+    /// The encoding by Python's name, unless it is UTF-8.
+    pub encoding: Option<String>,
+    /// The number of lines before the table.
+    pub skipped_lines: u64,
+    pub has_header: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Readme {
+    pub path: String,
+    pub text: String,
+    /// The file is longer than `text`.
+    pub truncated: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Skipped {
+    pub path: String,
+    pub reason: String,
+}
+
+/// Why a stored description cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ContentsError {
+    #[error(transparent)]
+    Blocks(#[from] ReadError),
+    #[error("the description is longer than {MAX_BYTES} bytes")]
+    TooLong,
+    #[error("the description is not valid")]
+    Invalid(#[from] serde_json::Error),
+}
+
+impl Contents {
+    /// Stores the description in blocks, which go to `sink`.
+    pub fn write<E: std::error::Error + 'static>(
+        &self,
+        sink: impl FnMut(BlockHash, Vec<u8>) -> Result<(), E>,
+    ) -> Result<Root, BuildError<E>> {
+        let mut text = TextWriter::new(sink);
+        text.push(&serde_json::to_string(self).expect("a description has only text, numbers and lists"))?;
+        text.finish()
+    }
+
+    pub fn read(root: Root, get: impl Fn(&BlockHash) -> Option<Bytes>) -> Result<Self, ContentsError> {
+        let mut text = String::new();
+        for piece in pieces(root, get) {
+            text += &piece?;
+            if text.len() > MAX_BYTES {
+                return Err(ContentsError::TooLong);
+            }
+        }
+        Ok(serde_json::from_str(&text)?)
+    }
+}

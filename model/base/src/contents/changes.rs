@@ -1,0 +1,115 @@
+//! The columns that differ between two descriptions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Column, Contents, Table};
+
+/// A column that was added or removed, or whose type has changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ColumnChange {
+    pub table: String,
+    pub column: String,
+    /// `None` for a column that was removed.
+    #[serde(rename = "type")]
+    pub data_type: Option<String>,
+    /// `None` for a column that was added.
+    pub old_type: Option<String>,
+}
+
+/// Compares each table with the one that it has come from. All columns of a new table count as added.
+#[must_use]
+pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
+    let mut changes = Vec::new();
+    let mut continued = BTreeSet::new();
+    for table in &new.tables {
+        let before = predecessor(table, old, new);
+        continued.extend(before.map(|before| &before.path));
+        compare(&table.path, before.map_or(&[], |before| &before.columns), &table.columns, &mut changes);
+    }
+    // A table whose file could not be read has not lost its columns, and has not gained them afterwards.
+    let is_skipped = |contents: &Contents, path: &str| contents.skipped.iter().any(|file| file.path == path);
+    for table in old.tables.iter().filter(|table| !continued.contains(&table.path)) {
+        compare(&table.path, &table.columns, &[], &mut changes);
+    }
+    changes.retain(|change| !is_skipped(old, &change.table) && !is_skipped(new, &change.table));
+    changes
+}
+
+/// The old table that has become `table`. A table's path changes when files join it or part from it, so without a table
+/// of the same path, the most similar one of those that have gone from the same tree is taken.
+fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&'a Table> {
+    if let Some(same) = old.tables.iter().find(|before| before.path == table.path) {
+        return Some(same);
+    }
+    let names: BTreeSet<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    let shared = |before: &Table| before.columns.iter().filter(|column| names.contains(column.name.as_str())).count();
+    let has_gone = |before: &&Table| new.tables.iter().all(|other| other.path != before.path);
+    let related = old.tables.iter().filter(|before| is_within(table, before) || is_within(before, table));
+    related.filter(has_gone).max_by_key(|before| shared(before)).filter(|before| shared(before) > 0)
+}
+
+fn is_within(inner: &Table, outer: &Table) -> bool {
+    match outer.path.split_once('*') {
+        Some((prefix, _)) => inner.path.starts_with(prefix),
+        None => outer.path.is_empty() || inner.path.strip_prefix(&outer.path).is_some_and(|rest| rest.starts_with('/')),
+    }
+}
+
+fn compare(table: &str, old: &[Column], new: &[Column], changes: &mut Vec<ColumnChange>) {
+    let mut old_types: BTreeMap<&str, &String> = old.iter().map(|it| (it.name.as_str(), &it.data_type)).collect();
+    let mut add = |column: &str, data_type: Option<&String>, old_type: Option<&String>| {
+        if data_type != old_type {
+            changes.push(ColumnChange {
+                table: table.to_owned(),
+                column: column.to_owned(),
+                data_type: data_type.cloned(),
+                old_type: old_type.cloned(),
+            });
+        }
+    };
+    for column in new {
+        add(&column.name, Some(&column.data_type), old_types.remove(column.name.as_str()));
+    }
+    for (name, old_type) in old_types {
+        add(name, None, Some(old_type));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each table is a path, followed by its columns as `NAME:TYPE`.
+    fn contents(tables: &[&str]) -> Contents {
+        let table = |text: &&str| {
+            let mut words = text.split(' ');
+            let path = words.next().unwrap().to_owned();
+            let columns = words.map(|word| word.split_once(':').unwrap()).map(|(name, of)| Column::new(name, of));
+            Table { path, columns: columns.collect(), ..Table::default() }
+        };
+        Contents { tables: tables.iter().map(table).collect(), ..Contents::default() }
+    }
+
+    #[test]
+    fn a_table_is_compared_with_the_one_that_it_has_come_from() {
+        let cases: [(&[&str], &[&str], &[&str]); 5] = [
+            (&["a.csv x:int y:int"], &["a.csv x:text z:int"], &["a.csv x int>text", "a.csv z >int", "a.csv y int>"]),
+            // A second file makes the directory the table.
+            (&["d/a.csv x:int"], &["d x:int"], &[]),
+            // One file of a table loses a column.
+            (&["d x:int y:int"], &["d/a.csv x:int y:int", "d/b.csv x:int"], &["d/b.csv y int>"]),
+            (&["a.csv x:int"], &["a.csv x:int", "b.csv x:int z:int"], &["b.csv x >int", "b.csv z >int"]),
+            (&["a.csv x:int", "b.csv y:int"], &["a.csv x:int"], &["b.csv y int>"]),
+        ];
+        for (old, new, expected) in cases {
+            let text = |change: ColumnChange| {
+                let types = [change.old_type, change.data_type].map(Option::unwrap_or_default);
+                format!("{} {} {}", change.table, change.column, types.join(">"))
+            };
+            assert_eq!(Vec::from_iter(between(&contents(old), &contents(new)).into_iter().map(text)), expected);
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The line of Python that loads a dataset.
+
+use super::{Contents, Dialect, Table};
+
+/// Loads the dataset's largest table with pandas or, if pandas can read none of its tables, opens the dataset.
+#[must_use]
+pub fn python_line(namespace: &str, name: &str, contents: Option<&Contents>) -> String {
+    let tables = contents.iter().flat_map(|contents| &contents.tables);
+    let calls = tables.filter_map(|table| Some((table, pandas_call(namespace, name, table)?)));
+    match calls.max_by_key(|(table, _)| table.bytes) {
+        Some((table, call)) => {
+            let is_part = table.load_path != table.path && table.files != Some(1);
+            let remark = if is_part { "  # only one of the table's files" } else { "" };
+            format!("import pandas; table = pandas.{call}{remark}")
+        }
+        None => {
+            let arguments = format!("{}, {}", literal(name), literal(namespace));
+            format!("import fluvial; dataset = fluvial.Client().get_dataset({arguments})")
+        }
+    }
+}
+
+fn pandas_call(namespace: &str, name: &str, table: &Table) -> Option<String> {
+    let url = literal(format!("fluvial://{namespace}/{name}/{}", table.load_path).trim_end_matches('/'));
+    match (table.format.as_str(), &table.dialect) {
+        ("parquet", _) => Some(format!("read_parquet({url})")),
+        // A file that ends in `.arrow` may be a stream, which pandas cannot read.
+        ("arrow", _) if table.load_path.ends_with(".feather") => Some(format!("read_feather({url})")),
+        ("jsonl", _) => Some(format!("read_json({url}, lines=True)")),
+        (_, Some(dialect)) => Some(format!("read_csv({url}{})", csv_options(dialect))),
+        _ => None,
+    }
+}
+
+fn csv_options(dialect: &Dialect) -> String {
+    let options = [
+        (dialect.delimiter != ',').then(|| format!(", sep={}", literal(&dialect.delimiter.to_string()))),
+        dialect.encoding.as_deref().map(|encoding| format!(", encoding={}", literal(encoding))),
+        (dialect.skipped_lines > 0).then(|| format!(", skiprows={}", dialect.skipped_lines)),
+        (!dialect.has_header).then(|| ", header=None".to_owned()),
+    ];
+    options.into_iter().flatten().collect()
+}
+
+/// A string literal. Python reads the escapes of JSON.
+fn literal(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
