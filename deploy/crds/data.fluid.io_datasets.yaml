@@ -368,6 +368,9 @@ spec:
                           type: integer
                           format: int64
                       x-kubernetes-preserve-unknown-fields: true
+                    contentsRoot:
+                      description: The root of the blocks that describe the version's tables and README.
+                      type: string
                     lacksManifest:
                       description: The version was adopted from a Storage that does not keep it, so its list of files is unknown.
                       type: boolean
@@ -435,7 +438,7 @@ spec:
                       description: The jobs that wrote the version.
                       type: array
                       items:
-                        description: A DataProcess that wrote a version. This record stays after the DataProcess is deleted.
+                        description: A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
                         type: object
                         properties:
                           name:
@@ -451,9 +454,12 @@ spec:
                           inputs:
                             type: array
                             items:
-                              description: A version of a dataset in the same namespace.
+                              description: A version of a dataset.
                               type: object
                               properties:
+                                namespace:
+                                  description: The dataset's namespace, unless it is that of the object which holds this record.
+                                  type: string
                                 dataset:
                                   type: string
                                 uid:
@@ -465,7 +471,46 @@ spec:
                                 root:
                                   type: string
                               x-kubernetes-preserve-unknown-fields: true
+                          otherInputs:
+                            description: The places that a reported run has read, and that belong to no dataset.
+                            type: array
+                            items:
+                              type: string
+                          startVersion:
+                            description: The version that the output had when the job began. The job has written what has changed since.
+                            type: integer
+                            format: int64
+                          failed:
+                            description: The job has failed or was cancelled.
+                            type: boolean
+                          reported:
+                            description: A client has reported the run, and Fluvial has not seen it.
+                            type: boolean
                         x-kubernetes-preserve-unknown-fields: true
+                    inherits:
+                      description: The earlier versions whose jobs wrote files that this one still has. Absent until the files have been compared.
+                      type: object
+                      properties:
+                        versions:
+                          description: Their numbers, in ascending order.
+                          type: array
+                          items:
+                            type: integer
+                            format: int64
+                        truncated:
+                          description: Older ones have been dropped, because there were too many.
+                          type: boolean
+                      x-kubernetes-preserve-unknown-fields: true
+                    comparedWith:
+                      description: 'For a tagged version: the last version at the sources with which its files were compared.'
+                      type: object
+                      properties:
+                        version:
+                          type: integer
+                          format: int64
+                        hasAllFiles:
+                          type: boolean
+                      x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-preserve-unknown-fields: true
                 description: The dataset's versions, ordered by number.
               rollback:
@@ -651,6 +696,87 @@ spec:
                 type: integer
                 format: int64
                 description: The value of `scansRequested` when a scan last succeeded or failed.
+              contents:
+                type: object
+                properties:
+                  describing:
+                    type: integer
+                    format: int64
+                    description: The version whose tables are being read.
+                  rescanHandled:
+                    type: string
+                    description: The last `fluvial.io/rescan-requested` of a user after which the tables were read.
+                  problem:
+                    type: string
+                    description: Why the tables cannot be read at present.
+                  digestsHandled:
+                    type: string
+                    description: The last handled value of the annotation `fluvial.io/digests-requested`.
+                  digestsProblem:
+                    type: string
+                    description: Why the digests cannot be computed at present or, once the request is handled, why some files have none.
+                x-kubernetes-preserve-unknown-fields: true
+              reportedRuns:
+                type: array
+                items:
+                  description: A reported run whose output has not been scanned yet.
+                  type: object
+                  properties:
+                    run:
+                      description: A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
+                      type: object
+                      properties:
+                        name:
+                          type: string
+                        uid:
+                          type: string
+                        creator:
+                          type: string
+                        time:
+                          description: When the process ended.
+                          type: string
+                          format: date-time
+                        inputs:
+                          type: array
+                          items:
+                            description: A version of a dataset.
+                            type: object
+                            properties:
+                              namespace:
+                                description: The dataset's namespace, unless it is that of the object which holds this record.
+                                type: string
+                              dataset:
+                                type: string
+                              uid:
+                                description: The dataset's uid, which distinguishes it from a later dataset of the same name.
+                                type: string
+                              version:
+                                type: integer
+                                format: int64
+                              root:
+                                type: string
+                            x-kubernetes-preserve-unknown-fields: true
+                        otherInputs:
+                          description: The places that a reported run has read, and that belong to no dataset.
+                          type: array
+                          items:
+                            type: string
+                        startVersion:
+                          description: The version that the output had when the job began. The job has written what has changed since.
+                          type: integer
+                          format: int64
+                        failed:
+                          description: The job has failed or was cancelled.
+                          type: boolean
+                        reported:
+                          description: A client has reported the run, and Fluvial has not seen it.
+                          type: boolean
+                      x-kubernetes-preserve-unknown-fields: true
+                    awaitedScan:
+                      description: The value that `listedChanges` has once a scan covers the run's output.
+                      type: integer
+                      format: int64
+                  x-kubernetes-preserve-unknown-fields: true
               report:
                 type: object
                 properties:

@@ -109,6 +109,7 @@ fn has_problem(report: &Report) -> bool {
         Report::Process(report) if !matches!(report.phase, ProcessPhase::Waiting | ProcessPhase::Running) => &None,
         Report::Load(report) if report.phase != LoadPhase::Loading => &None,
         Report::Scan(report) => &report.problem,
+        Report::Contents(report) => &report.problem,
         Report::Cache(report) => &report.problem,
         Report::Engine(report) => {
             return report.problem.is_some() || report.nodes.iter().any(|node| node.problem.is_some());

@@ -96,7 +96,7 @@ async fn admit_new(
         }
     }
     let mut admitted = match origin.references() {
-        Some(References::Required) => references::require_all(objects, info, object).await?,
+        Some(References::Required) => Box::pin(references::require_all(objects, info, object)).await?,
         Some(References::Awaited) => references::find_missing(objects, info, object).await?,
         None => Admitted::default(),
     };

@@ -310,7 +310,8 @@ fn may_still_clean(informer: &InformerCache, name: &str, cluster: &Cluster) -> b
     let assigned = |id: &str| informer.dataset_work.get(name, id).is_some_and(|piece| piece.assigned.is_some());
     let has_work =
         |((at, _), work): (&NamespacedName, &Revisioned<Work>)| at == name && !matches!(work.value, Work::Leave(_));
+    let only_reads = |id: &str| matches!(id.split_once('/'), Some(("scan" | "contents" | "digests", _)));
     let busy = informer.assignments.iter().any(has_work)
-        || informer.dataset_work.in_cluster(name).any(|id| !id.starts_with("scan/") && assigned(id));
+        || informer.dataset_work.in_cluster(name).any(|id| !only_reads(id) && assigned(id));
     busy || status.used_bytes > 0 || status.state != ClusterState::Leaving
 }

@@ -484,7 +484,7 @@ pub(crate) async fn run(
             (),
         );
     let reconcile = |object: Arc<DynamicObject>, context: Arc<Context>| async move {
-        let result = context.reconcile(&object).await;
+        let result = Box::pin(context.reconcile(&object)).await;
         context.claims_changed.notify_one();
         context.record_result(&context.kind, &object, result).await
     };

@@ -68,6 +68,7 @@ fn roots_of(work: &Work, report: Option<&Report>, journal: &Journal) -> Result<V
         Work::Cache(work) => Some(&work.root),
         Work::Mount(work) => Some(&work.root),
         Work::Load(work) => Some(&work.root),
+        Work::Contents(work) => Some(&work.root),
         Work::Migrate(work) => work.root.as_ref(),
         Work::Backup(work) => work.root.as_ref(),
         Work::Scan(_)

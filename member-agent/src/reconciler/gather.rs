@@ -60,6 +60,7 @@ fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
             | Work::Process(_) => true,
             Work::Load(load) => load.served_by_fluid,
             Work::Scan(_)
+            | Work::Contents(_)
             | Work::Remove(_)
             | Work::Keep(_)
             | Work::Claim(_)
@@ -80,6 +81,7 @@ fn finished(report: &Report) -> bool {
     let given_up = |problem: &Option<Problem>| problem.as_ref().is_some_and(|problem| !problem.retrying);
     match report {
         Report::Scan(scan) => scan.found.is_some(),
+        Report::Contents(contents) => contents.result_root.is_some(),
         Report::Cache(_) | Report::Engine(_) | Report::Mount(_) | Report::Serve(_) | Report::Watch(_) => false,
         Report::Backup(backup) => backup.written.is_some() || given_up(&backup.problem),
         Report::Repository(repository) => repository.found.is_some() || given_up(&repository.problem),

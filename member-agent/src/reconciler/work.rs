@@ -13,6 +13,7 @@ mod cache_routes;
 mod cache_versions;
 mod claim_target;
 mod comparison;
+mod contents;
 mod context;
 mod engine;
 mod engine_cache;
@@ -265,6 +266,7 @@ impl Dispatcher {
                 self.scans.scan_elsewhere(id, generation, scan).await
             }
             Work::Scan(scan) => self.scans.scan(Some(id), scan, &secrets, cancel).await,
+            Work::Contents(contents) => Box::pin(self.contents.read(contents, &secrets)).await,
             Work::Cache(cache) => self.caches.cache(id, generation, cache, &secrets).await,
             Work::Engine(engine) => Box::pin(self.engines.run_engine(id, generation, engine, &secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => {
@@ -342,6 +344,7 @@ impl Dispatcher {
                 let phase = if problem.retrying { CachePhase::Filling } else { CachePhase::Failed };
                 Report::Cache(CacheReport { phase, problem: Some(problem), ..held })
             }
+            Work::Contents(work) => contents::failed(work, problem),
             Work::Engine(engine) => self.engines.engine_failed(id, engine, problem),
             Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => {
                 let phase = if problem.retrying { MigratePhase::Copying } else { MigratePhase::Failed };
@@ -417,6 +420,7 @@ impl Dispatcher {
             Work::Mount(work) if self.mounts.is_elsewhere(work) => {}
             Work::Mount(work) => self.mounts.unmount(work).await?,
             Work::Scan(_)
+            | Work::Contents(_)
             | Work::Remove(_)
             | Work::Keep(_)
             | Work::Claim(_)
@@ -437,7 +441,7 @@ impl Dispatcher {
 /// cluster.
 fn is_polled(work: &Work, problem: &Problem) -> bool {
     match work {
-        Work::Scan(_) | Work::Watch(_) => true,
+        Work::Scan(_) | Work::Contents(_) | Work::Watch(_) => true,
         Work::Serve(serve) => serve.cache.is_some(),
         Work::Claim(_) => !problem.is_refusal(),
         Work::Cache(cache) if cache.external.is_none() && !cache.served_by_fluid => cache_versions::may_pass(problem),

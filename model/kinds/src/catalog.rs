@@ -9,6 +9,7 @@
 pub mod accounts;
 pub mod attention;
 mod caches;
+pub mod contents;
 mod copies;
 mod datasets;
 mod declare;
@@ -34,6 +35,8 @@ pub const TABLES: &[Table] = &[
     files::FILES,
     files::DIRECTORIES,
     files::FILE_CHANGES,
+    contents::TABLES,
+    contents::COLUMNS,
     history::LINEAGE,
     usage::USAGE,
     usage::READERS,

@@ -35,6 +35,13 @@ pub fn is_registered(meta: &ObjectMeta) -> bool {
     meta.labels.contains_key(REGISTERED)
 }
 
+/// Whether agents read a dataset's tables and README. Whoever syncs a location has asked only for a copy.
+#[must_use]
+pub fn reads_contents(meta: &ObjectMeta) -> bool {
+    let chosen = meta.annotations.get(crate::kinds::dataset::annotations::READ_CONTENTS);
+    chosen.map_or_else(|| !is_registered(meta), |text| text == "true")
+}
+
 /// A dataset that has some place in one of its sources or copies.
 #[derive(Debug)]
 pub struct Holder<'a> {

@@ -25,6 +25,7 @@ mod caches;
 mod candidates;
 pub(crate) mod changes;
 mod complete_caches;
+mod contents;
 mod context;
 pub mod descriptions;
 mod desired_caches;
@@ -90,6 +91,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     areas::plan(inputs, &mut next);
     removals::carry_out(inputs, &mut next);
     descriptions::plan(inputs, &mut next);
+    contents::plan(inputs, &mut next);
     let routes = routes::Routes::new(inputs, &next);
     complete_caches::find_last_copies(inputs, &routes, &mut next);
     complete_caches::confirm_sources(inputs, &routes, &mut next);

@@ -8,6 +8,7 @@
 
 mod acceptance;
 mod comparison;
+mod contents;
 mod copies;
 mod fallback;
 mod follows;
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::acceptance::{Acceptance, accept};
 pub use self::comparison::Comparison;
+pub use self::contents::{ContentsTask, ContentsWork};
 pub use self::copies::{
     Allowance, ClaimWork, DescribeWork, Keep, KeepWork, LocationPass, MigrateWork, Pass, Relay, Relocation, RemoveWork,
     ServeWork, ServedCache, Task,
@@ -401,6 +403,7 @@ pub struct PausedWork {
 #[serde(tag = "work", rename_all = "lowercase")]
 pub enum Work {
     Scan(ScanWork),
+    Contents(ContentsWork),
     Cache(CacheWork),
     Engine(EngineWork),
     Migrate(MigrateWork),
@@ -436,6 +439,7 @@ impl Work {
             Self::Load(w) => Some(&w.operation),
             Self::Process(w) => Some(&w.operation),
             Self::Scan(_)
+            | Self::Contents(_)
             | Self::Cache(_)
             | Self::Engine(_)
             | Self::Remove(_)
@@ -454,6 +458,7 @@ impl Work {
     pub fn id(&self) -> String {
         match self {
             Self::Scan(w) => format!("scan/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
+            Self::Contents(w) => w.id(),
             Self::Cache(w) => w.dataset.cache_id(),
             Self::Engine(w) => format!("engine/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
             Self::Migrate(w) => format!("migrate/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.operation),
@@ -493,6 +498,7 @@ impl Work {
     pub fn dataset(&self) -> &DatasetKey {
         match self {
             Self::Scan(w) => &w.dataset,
+            Self::Contents(w) => &w.dataset,
             Self::Cache(w) => &w.dataset,
             Self::Engine(w) => &w.dataset,
             Self::Migrate(w) => &w.dataset,
@@ -517,6 +523,7 @@ impl Work {
     pub fn sources(&self) -> &[Endpoint] {
         match self.underlying() {
             Self::Scan(w) => &w.sources,
+            Self::Contents(w) => &w.sources,
             Self::Watch(w) => &w.sources,
             Self::Cache(w) => &w.sources,
             Self::Migrate(w) if w.relay.is_none() => &w.sources,
@@ -594,6 +601,7 @@ impl Work {
             Self::Restore(w) => (&w.copy.sources, Some(&w.copy.target)),
             Self::Repository(w) => (&[], Some(&w.endpoint)),
             Self::Scan(_)
+            | Self::Contents(_)
             | Self::Engine(_)
             | Self::Serve(_)
             | Self::Load(_)

@@ -105,6 +105,9 @@ pub const RELEASED_CACHES: &str = "released-caches";
 /// A cluster's cache as the source of a copy or a read.
 pub const CACHE_SOURCES: &str = "cache-sources";
 
+/// Describing the tables of a version, and computing its digests in place.
+pub const CONTENTS: &str = "contents";
+
 /// The features of this build, besides those in the table of backends.
 const SUPPORTED: &[&str] = &[
     AGENT_IDENTITY,
@@ -112,6 +115,7 @@ const SUPPORTED: &[&str] = &[
     CACHE_SOURCES,
     CACHE_VERIFICATION,
     CLAIMS,
+    CONTENTS,
     DESCRIPTIONS,
     DIRECT_WRITES,
     FILE_NAMES,
@@ -191,6 +195,7 @@ pub fn needed(work: &Work) -> Vec<String> {
         _ => false,
     };
     features.extend(matches!(work, Work::Cache(it) if it.owner.is_some()).then(|| VOLUME_OWNERS.to_owned()));
+    features.extend(matches!(work, Work::Contents(_)).then(|| CONTENTS.to_owned()));
     features.extend(matches!(work, Work::Watch(_)).then(|| WATCHES.to_owned()));
     features.extend(matches!(work, Work::Claim(_)).then(|| CLAIMS.to_owned()));
     features.extend(matches!(work, Work::Claim(it) if it.describe.is_some()).then(|| DESCRIPTIONS.to_owned()));

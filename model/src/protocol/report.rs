@@ -2,6 +2,7 @@
 //!
 //! Invariants: a report describes one assignment at one generation; a later report fully replaces the earlier one.
 
+mod contents;
 mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use fluvial_base::place::SourceFolder;
 pub use fluvial_base::problem::Problem;
 use serde::{Deserialize, Serialize};
 
+pub use self::contents::ContentsReport;
 pub use self::process::{MAX_RESULT_BYTES, ProcessPhase, ProcessReport};
 use crate::account::Account;
 use crate::archive::{BucketSettings, Restores};
@@ -70,6 +72,7 @@ pub struct Version {
 #[serde(tag = "report", rename_all = "lowercase")]
 pub enum Report {
     Scan(ScanReport),
+    Contents(ContentsReport),
     Cache(CacheReport),
     Engine(EngineReport),
     Migrate(MigrateReport),

@@ -76,6 +76,7 @@ pub(crate) fn preconditions_mut(work: &mut Work) -> Option<&mut Preconditions> {
 pub(crate) fn endpoints_mut(work: &mut Work) -> Vec<&mut Endpoint> {
     match work {
         Work::Scan(w) => w.sources.iter_mut().collect(),
+        Work::Contents(w) => w.sources.iter_mut().collect(),
         Work::Watch(w) => w.sources.iter_mut().chain(&mut w.mirrors).collect(),
         Work::Serve(w) => w.sources.iter_mut().collect(),
         Work::Cache(w) => {

@@ -1,9 +1,10 @@
-//! ② The tables `files`, `directories`, `file_changes` and `copy_entries`, computed from manifest blocks
-//! (`docs/decisions/0039-file-index.md`).
+//! ② The tables `files`, `directories`, `file_changes`, `copy_entries`, `tables` and `columns`, computed from manifest
+//! blocks (`docs/decisions/0039-file-index.md`).
 //!
 //! [`virtual_table`] connects the tables to SQLite, and [`plan`] picks the conditions that narrow a scan. [`scope`]
-//! finds the datasets and versions; [`search`], [`directories`] and [`changes`] walk their manifests, and [`entries`]
-//! reads the reports of their copies. [`index`] tells a search which blocks it can skip, and [`indexer`] keeps the index up to date.
+//! finds the datasets and versions; [`search`], [`directories`] and [`changes`] walk their manifests, [`entries`]
+//! reads the reports of their copies, and [`tables`] their descriptions. [`index`] tells a search which blocks it can
+//! skip, and [`indexer`] keeps the index up to date.
 //!
 //! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes a query slower
 //! but not incomplete; a block that cannot be read is an error; a dataset that the caller may not see is treated as if
@@ -21,6 +22,7 @@ mod plan;
 mod reading;
 mod scope;
 mod search;
+mod tables;
 mod virtual_table;
 
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) fn register(connection: &Connection, access: &Arc<FileAccess>) -> rus
     virtual_table::register::<search::Search>(connection, access)?;
     virtual_table::register::<directories::Directories>(connection, access)?;
     virtual_table::register::<entries::Entries>(connection, access)?;
+    virtual_table::register::<tables::Tables>(connection, access)?;
+    virtual_table::register::<tables::Columns>(connection, access)?;
     virtual_table::register::<changes::Changes>(connection, access)
 }
 

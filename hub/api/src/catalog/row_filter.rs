@@ -38,13 +38,19 @@ pub struct Visible {
     objects: BTreeMap<(&'static str, &'static str), Reach>,
     /// The datasets whose files may be listed.
     trees: Reach,
+    /// The datasets whose files may be read.
+    files: Reach,
 }
 
 impl Visible {
     fn everything() -> Self {
         let all = || [("", "")].into_iter().collect::<Reach>();
         let resources = TABLES.iter().flat_map(|table| table.rows);
-        Self { objects: resources.map(|rows| ((rows.group, rows.resource), all())).collect(), trees: all() }
+        Self {
+            objects: resources.map(|rows| ((rows.group, rows.resource), all())).collect(),
+            trees: all(),
+            files: all(),
+        }
     }
 
     fn objects(&self, rows: &Rows) -> Option<&Reach> {
@@ -73,7 +79,11 @@ impl RowFilter {
                 entries.filter(|(namespace, _)| rows.is_namespaced || namespace.is_empty()).collect::<Reach>()
             });
         }
-        Self::Some(Visible { objects, trees: reach(Verb::Get, &Rows::DATASET, "tree") })
+        Self::Some(Visible {
+            objects,
+            trees: reach(Verb::Get, &Rows::DATASET, "tree"),
+            files: reach(Verb::Get, &Rows::DATASET, "file"),
+        })
     }
 
     /// Whether this filter shows every row that `other` shows.
@@ -86,15 +96,29 @@ impl RowFilter {
             other.entries().all(|(namespace, name)| own.is_some_and(|own| own.contains(namespace, name)))
         };
         covers(Some(&own.trees), &other.trees)
+            && covers(Some(&own.files), &other.files)
             && other.objects.iter().all(|(resource, reach)| covers(own.objects.get(resource), reach))
+    }
+
+    /// Whether the caller sees a dataset.
+    #[must_use]
+    pub fn shows_dataset(&self, namespace: &str, dataset: &str) -> bool {
+        let Self::Some(visible) = self else { return true };
+        visible.objects(&Rows::DATASET).is_some_and(|reach| reach.contains(namespace, dataset))
+    }
+
+    /// Whether the caller may list a dataset's files and read them, and so see its columns and its README.
+    #[must_use]
+    pub fn shows_contents(&self, namespace: &str, dataset: &str) -> bool {
+        let Self::Some(visible) = self else { return true };
+        self.shows_files(namespace, dataset) && visible.files.contains(namespace, dataset)
     }
 
     /// Whether the caller sees a dataset and may list its files.
     #[must_use]
     pub fn shows_files(&self, namespace: &str, dataset: &str) -> bool {
         let Self::Some(visible) = self else { return true };
-        let is_in = |reach: &Reach| reach.contains(namespace, dataset);
-        visible.objects(&Rows::DATASET).is_some_and(is_in) && is_in(&visible.trees)
+        self.shows_dataset(namespace, dataset) && visible.trees.contains(namespace, dataset)
     }
 }
 

@@ -63,7 +63,7 @@ async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) 
         let at = Path::root("spec").key("dataset").key("name");
         require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
     } else {
-        match require_all(objects, info, object).await {
+        match Box::pin(require_all(objects, info, object)).await {
             Err(AdmissionError::Invalid(found)) if only_missing(&found) => errors = found,
             checked => return checked,
         }

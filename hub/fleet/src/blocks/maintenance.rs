@@ -64,7 +64,7 @@ pub(crate) fn roots_in(value: &[u8]) -> Vec<Root> {
 pub(crate) struct NamedRoot {
     pub root: Root,
     /// Whether the hubs should have the root's blocks. False for a dataset's `scannedRoot`: after a sync, that root
-    /// only names a listing, which no agent uploads.
+    /// only names a listing, which no agent uploads. Also false for a `contentsRoot`, which a rescan makes again.
     pub is_needed: bool,
 }
 
@@ -73,7 +73,8 @@ pub(crate) fn named_roots(value: &[u8]) -> impl Iterator<Item = NamedRoot> + '_ 
     let starts = value.windows(BEFORE.len()).enumerate().filter(|(_, window)| window.eq_ignore_ascii_case(BEFORE));
     starts.filter_map(|(at, _)| {
         let text = std::str::from_utf8(value.get(at + BEFORE.len()..at + BEFORE.len() + DIGITS)?).ok()?;
-        Some(NamedRoot { root: text.parse().ok()?, is_needed: !value[..at].ends_with(b"\"scannedR") })
+        let is_optional = [&b"\"scannedR"[..], b"\"contentsR"].iter().any(|field| value[..at].ends_with(field));
+        Some(NamedRoot { root: text.parse().ok()?, is_needed: !is_optional })
     })
 }
 

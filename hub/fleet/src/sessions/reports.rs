@@ -288,6 +288,7 @@ fn without_progress(report: &Report) -> Report {
             Report::Restore(RestoreReport { copy, ..restore.clone() })
         }
         Report::Scan(_)
+        | Report::Contents(_)
         | Report::Remove(_)
         | Report::Mount(_)
         | Report::Serve(_)

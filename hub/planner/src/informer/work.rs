@@ -16,7 +16,8 @@ use fluvial_model::protocol::report::{CacheReport, Report, StoredReport};
 use fluvial_model::store::Revision;
 
 /// Id prefixes of the work owned by the dataset controller.
-const OWN_WORK: [&str; 9] = ["scan", "cache", "engine", "remove", "keep", "claim", "mount", "watch", "relay"];
+const OWN_WORK: [&str; 11] =
+    ["scan", "contents", "digests", "cache", "engine", "remove", "keep", "claim", "mount", "watch", "relay"];
 
 /// The dataset, as `NAMESPACE/NAME`, that owns the work with this id. `None` unless the work is the dataset
 /// controller's, whose ids have the form `KIND/NAMESPACE/NAME/…`.

@@ -183,7 +183,8 @@ impl Translator<'_> {
         if let Some(common) = self.commons.iter().rfind(|common| schema.is_empty() && common.name == name) {
             return Relation { sql: common.sql_name.clone(), columns: common.columns.clone() };
         }
-        let table = self.context.tables.iter().find(|table| table.name == name);
+        // The catalog and `information_schema` both have tables named `tables` and `columns`.
+        let table = self.context.tables.iter().find(|table| table.name == name && schema != "information_schema");
         self.found.catalog_table |= table.is_some();
         self.found.system_table |= name.starts_with("pg_") || schema == "information_schema";
         self.found.postgres_spelling |= schema == "public";

@@ -609,6 +609,7 @@ fn involves_node(work: &Work, node: &str, nodes: &Nodes) -> bool {
         Work::Mount(mount) => mount.node == node,
         Work::Scan(scan) => is_on_machines(scan) && nodes.scanner(scan).is_some_and(|scanner| scanner == node),
         Work::Migrate(_)
+        | Work::Contents(_)
         | Work::Process(_)
         | Work::Paused(_)
         | Work::Remove(_)

@@ -33,6 +33,15 @@ const POLLS: usize = 16;
 const LOADS: usize = 4;
 /// Maximum descriptions of copies that are written at a time; each holds a few MiB.
 const DESCRIPTIONS: usize = 4;
+/// Maximum datasets whose tables are read at a time, and as many for digests; each holds up to 16 MiB.
+const CONTENTS: usize = 2;
+
+/// Reads the tables and the digests of versions (`contents.rs`).
+pub(crate) struct ContentsTasks {
+    pub(super) core: Arc<Core>,
+    pub(super) describe_permits: Turns,
+    pub(super) digest_permits: Turns,
+}
 
 /// Scans the sources of datasets (`scan.rs`).
 pub(crate) struct ScanTasks {
@@ -160,6 +169,7 @@ pub(crate) struct Components {
 pub struct Dispatcher {
     pub(in crate::reconciler) core: Arc<Core>,
     pub(super) scans: ScanTasks,
+    pub(super) contents: ContentsTasks,
     pub(super) watches: WatchTasks,
     pub(in crate::reconciler) caches: CacheTasks,
     pub(super) engines: EngineTasks,
@@ -212,6 +222,11 @@ impl Dispatcher {
         };
         Self {
             scans: ScanTasks { core: core.clone(), journal },
+            contents: ContentsTasks {
+                core: core.clone(),
+                describe_permits: Turns::new(CONTENTS),
+                digest_permits: Turns::new(CONTENTS),
+            },
             watches: WatchTasks { core: core.clone(), poll_permits: Turns::new(POLLS) },
             caches,
             engines: EngineTasks { core: core.clone(), workers },

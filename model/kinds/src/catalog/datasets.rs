@@ -51,6 +51,10 @@ table! {
             = status.digests().is_none_or(|digests| digests.missing > 0);
         files_root: Text "The root of the manifest that `files` shows. It may have more digests than `root`."
             = status.digests().map(|digests| digests.root);
+        described_version: Integer "The version that `tables` and `columns` show: the current one, once its files are read."
+            = status.described_version().map(|version| version.number);
+        contents_root: Text "The root of that version's description."
+            = status.described_version().and_then(|version| version.contents_root.as_ref());
     }
 }
 

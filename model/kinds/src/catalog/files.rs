@@ -53,7 +53,7 @@ computed_table! {
         name: Text "The last part of the path." = row.path.rsplit('/').next();
         size: Integer "The size in bytes; 0 for a link." = size(&row.entry);
         modified_at: Time "The modification time; null for a link." = modified(&row.entry);
-        digest: Text "The BLAKE3 hash of the contents, in hex; null until the file is copied." = digest(&row.entry);
+        digest: Text "The BLAKE3 hash of the contents, in hex; null until the file is copied, or read by `rescan --digests`." = digest(&row.entry);
         link_target: Text "What a symbolic link points to." = link_target(&row.entry);
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod annotations;
 pub mod changes;
+mod contents_state;
 mod cutover;
 mod description;
 pub mod history;
@@ -24,6 +25,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 
+pub use self::contents_state::ContentsState;
 pub use self::cutover::{Cutover, LeftOutEntries, OldSources, Patterns};
 pub use self::description::{DescriptionEntry, DescriptionFailure, DescriptionStatus, DescriptionWrite};
 use self::history::{Rollback, Version, VersionId};
@@ -269,6 +271,8 @@ pub struct DatasetStatus {
     pub unscanned_backup: Option<history::UnscannedBackup>,
     #[serde(flatten)]
     pub scan: ScanState,
+    #[serde(skip_serializing_if = "ContentsState::is_empty")]
+    pub contents: ContentsState,
     /// What the last scan left out or found unreadable; `fluvial dataset report` lists it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
@@ -389,6 +393,12 @@ impl DatasetStatus {
     pub fn digests(&self) -> Option<history::KnownDigests> {
         let carried = self.current_version().and_then(|version| version.known_digests.as_ref());
         Some(history::KnownDigests::choose(self.root.as_ref()?, self.digested, self.files, carried))
+    }
+
+    /// The current version if its tables have been read, and otherwise the last one before it whose tables have.
+    #[must_use]
+    pub fn described_version(&self) -> Option<&Version> {
+        self.versions.iter().rfind(|version| version.number <= self.version && version.contents_root.is_some())
     }
 
     /// The version that the sources had when they were last listed.
@@ -553,6 +563,7 @@ impl Resource for Dataset {
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         annotations::validate_rescan(&self.metadata, errors);
         annotations::validate_history(&self.metadata, errors);
+        annotations::validate_read_contents(&self.metadata, errors);
         annotations::validate_load_first(&self.metadata, errors);
         crate::usage::validate_annotation(&self.metadata, errors);
         let spec = Path::root("spec");

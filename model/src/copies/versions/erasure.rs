@@ -72,8 +72,9 @@ pub fn erase(
             continue;
         }
         let (files, directories, bytes, listing) = (totals.files, totals.dirs, totals.bytes, listing_hash(&root));
-        let version =
-            Version { root, listing, files, directories, bytes, aliases: Vec::new(), known_digests: None, ..old };
+        // The description may have the erased file's name, its columns or its text.
+        let old = Version { aliases: Vec::new(), known_digests: None, contents_root: None, ..old };
+        let version = Version { root, listing, files, directories, bytes, ..old };
         status.versions.insert(at, version);
     }
     status.homes.iter_mut().for_each(|home| home.keeping.needs_cleanup = true);

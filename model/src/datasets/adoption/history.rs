@@ -99,6 +99,7 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
         tags: Vec::new(),
         in_use: false,
         known_digests: None,
+        contents_root: None,
         lacks_manifest: !has_manifest,
         ..described.clone()
     };

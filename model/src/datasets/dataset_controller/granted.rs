@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::contents;
 use super::context::{Inputs, Plan, WorkById, condition};
 use crate::grants::{self, Need};
 use crate::kinds::dataset::{OutsidePlace, scanned};
@@ -55,6 +56,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
             Some(_) if matches!(work, Work::Serve(_)) => {}
             // A refused watch is dropped without a message, because scans and passes report the missing grant.
             Some(_) if matches!(work, Work::Watch(_)) => {}
+            Some(why) if let Work::Contents(work) = &work => *contents::problem(&mut next.status, work.task) = why,
             Some(why) if matches!(work, Work::Scan(_)) => {
                 next.status.scan.fail();
                 condition(
@@ -109,7 +111,10 @@ fn refused_relays(inputs: &Inputs<'_>, next: &Plan) -> BTreeMap<String, String> 
 /// engine, and the namespace may not write to the dataset.
 fn confine(inputs: &Inputs<'_>, boundary: &Boundary<'_>, cluster: &str, work: &mut Work) -> Option<String> {
     let unwritable = boundary.scope.write_refusal(inputs.dataset);
-    if matches!(work, Work::Scan(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_) | Work::Serve(_)) {
+    if matches!(
+        work,
+        Work::Scan(_) | Work::Contents(_) | Work::Watch(_) | Work::Cache(_) | Work::Mount(_) | Work::Serve(_)
+    ) {
         boundary.confine_sources(inputs.dataset, cluster, lending::endpoints_mut(work));
     }
     match work {

@@ -112,15 +112,24 @@ pub(crate) fn requested(dataset: &Dataset) -> String {
 
 /// Whether a user has asked for a scan that has not finished yet.
 pub(super) fn is_requested_by_user(dataset: &Dataset) -> bool {
+    dataset.status.as_ref().is_some_and(|status| is_requested_by_user_of(dataset, status))
+}
+
+/// Like [`is_requested_by_user`], for a status that is being planned.
+pub(super) fn is_requested_by_user_of(dataset: &Dataset, status: &DatasetStatus) -> bool {
     let request = requested(dataset);
-    dataset.status.as_ref().is_some_and(|status| status.scan.rescan_handled != request)
-        && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
+    status.scan.rescan_handled != request && ![BY_LOAD, BY_HUB_RESTORE].iter().any(|prefix| request.starts_with(prefix))
+}
+
+/// Whether a value of [`REQUESTED`] is a user's request for the scan itself.
+pub(super) fn is_by_user(request: &str) -> bool {
+    ![BY_LOAD, BY_HUB_RESTORE, BY_READER].iter().any(|prefix| request.starts_with(prefix))
 }
 
 /// Whether a user has asked for the scan itself, and so accepts a source that is now empty or on another file system. A
 /// user who only tags or compares a version has not looked at the source.
 pub(super) fn accepts_any_source(dataset: &Dataset) -> bool {
-    is_requested_by_user(dataset) && !requested(dataset).starts_with(BY_READER)
+    is_requested_by_user(dataset) && is_by_user(&requested(dataset))
 }
 
 /// When to scan for a reported change that the last scan may have missed. Changes come in bursts, so such scans are at

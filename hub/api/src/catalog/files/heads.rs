@@ -9,7 +9,7 @@ use fluvial_kinds::resource::Resource as _;
 use fluvial_raft::CatalogReader;
 use rusqlite::{OptionalExtension as _, Row};
 
-const SELECT: &str = "SELECT namespace, name, version, files_root FROM datasets";
+const SELECT: &str = "SELECT namespace, name, version, files_root, described_version, contents_root FROM datasets";
 
 /// A dataset's namespace and name.
 pub(super) type DatasetName = (String, String);
@@ -19,6 +19,8 @@ pub(super) struct Head {
     pub name: DatasetName,
     pub number: Option<u64>,
     pub root: Option<String>,
+    /// The number of its described version, and the root of the description.
+    pub contents: Option<(u64, String)>,
 }
 
 impl Head {
@@ -31,7 +33,8 @@ impl Head {
 
 fn head(row: &Row<'_>) -> rusqlite::Result<Head> {
     let number = row.get::<_, Option<i64>>(2)?.map(i64::unsigned_abs);
-    Ok(Head { name: (row.get(0)?, row.get(1)?), number, root: row.get(3)? })
+    let contents = row.get::<_, Option<i64>>(4)?.map(i64::unsigned_abs).zip(row.get(5)?);
+    Ok(Head { name: (row.get(0)?, row.get(1)?), number, root: row.get(3)?, contents })
 }
 
 pub(super) fn get(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Option<Head>> {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
+use fluvial_base::contents::Contents;
 use fluvial_base::manifest::{BlockHash, Entry, Item, Node, ReadError, decode};
 use fluvial_base::store::Revision;
 use fluvial_kinds::catalog::files::VersionName;
@@ -127,6 +128,11 @@ impl Reading {
     /// Reads a manifest block. Returns `None` if the block is missing or the deadline has passed.
     pub fn block(&self, hash: &BlockHash) -> Option<Bytes> {
         self.check_deadline().ok().and_then(|()| (self.index.block)(hash))
+    }
+
+    /// Reads the description of a version.
+    pub fn contents(&self, root: &str) -> Result<Contents, Box<dyn std::error::Error>> {
+        Ok(Contents::read(root.parse()?, |hash| self.block(hash))?)
     }
 
     pub fn node(&self, block: BlockHash) -> Result<Arc<Node>, ReadError> {

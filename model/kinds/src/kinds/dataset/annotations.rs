@@ -10,6 +10,10 @@ use crate::meta::ObjectMeta;
 
 /// Changing this annotation to any new value triggers a scan.
 pub const REQUESTED: &str = "fluvial.io/rescan-requested";
+/// A new value of this annotation has an agent read the files that have no digest.
+pub const DIGESTS_REQUESTED: &str = "fluvial.io/digests-requested";
+/// `true` or `false`: whether agents read the dataset's tables and README after a scan.
+pub const READ_CONTENTS: &str = "fluvial.io/read-contents";
 /// A new value of this Dataset annotation empties the caches of its external engines.
 pub const FREE_REQUESTED: &str = "fluvial.io/free-requested";
 /// A new value of this Dataset annotation makes its caches verify their files.
@@ -30,6 +34,12 @@ pub(crate) fn validate_rescan(metadata: &ObjectMeta, errors: &mut FieldErrors) {
     if every(metadata).is_none() {
         let at = Path::root("metadata").key("annotations").key(EVERY);
         errors.invalid(&at, text, "must be a duration from 5s to 366 days, such as 10m or 1h 30m");
+    }
+}
+
+pub(crate) fn validate_read_contents(metadata: &ObjectMeta, errors: &mut FieldErrors) {
+    if let Some(text) = metadata.annotations.get(READ_CONTENTS).filter(|text| text.parse::<bool>().is_err()) {
+        errors.invalid(&Path::root("metadata").key("annotations").key(READ_CONTENTS), text, "must be true or false");
     }
 }
 

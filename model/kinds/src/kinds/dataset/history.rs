@@ -36,6 +36,9 @@ pub struct Version {
     /// The digests that the version's last scan took over from the version before it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub known_digests: Option<KnownDigests>,
+    /// The root of the blocks that describe the version's tables and README.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub contents_root: Option<String>,
     /// The version was adopted from a Storage that does not keep it, so its list of files is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_manifest: bool,

@@ -1,0 +1,34 @@
+//! ④ Work that reads the files of a version at the dataset's sources, for the catalog.
+
+use fluvial_base::cache::DatasetKey;
+use serde::{Deserialize, Serialize};
+
+use crate::endpoint::Endpoint;
+
+/// Describe the tables of a version, or compute its missing digests.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ContentsWork {
+    pub dataset: DatasetKey,
+    pub task: ContentsTask,
+    /// The root of the version's manifest.
+    pub root: String,
+    pub sources: Vec<Endpoint>,
+    /// The request ID. With a new value, the files that could not be read are tried again.
+    pub request: String,
+    /// What was read of a file with the same size and time is used again only while this text stays the same.
+    pub basis: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ContentsTask {
+    Describe,
+    Digests,
+}
+
+impl ContentsWork {
+    pub(super) fn id(&self) -> String {
+        let kind = if self.task == ContentsTask::Describe { "contents" } else { "digests" };
+        format!("{kind}/{}/{}/{}", self.dataset.namespace, self.dataset.name, self.dataset.uid)
+    }
+}

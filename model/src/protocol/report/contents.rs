@@ -1,0 +1,18 @@
+//! ⑦ The report on describing a version or computing its digests.
+
+use fluvial_base::problem::Problem;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ContentsReport {
+    /// The root and the request ID of the work.
+    pub root: String,
+    pub request: String,
+    /// The root of the description, or of the manifest with digests.
+    pub result_root: Option<String>,
+    /// How many files have got no digest, and one of them with the reason.
+    pub missing: u64,
+    pub example: Option<String>,
+    pub problem: Option<Problem>,
+}
