@@ -26,7 +26,7 @@ pub(super) async fn show(
     caller: Extensions,
 ) -> Result<Json<Lineage>, ApiError> {
     let dataset = dataset(&objects, &namespace, &name).await?;
-    let (version, mut graph) = (query.resolve(&dataset)?, Graph::default());
+    let (version, mut graph) = (query.for_listing().resolve(&dataset)?, Graph::default());
     visit(&objects, &caller, &namespace, &["madeBy", "earlierUids"], |dataset| graph.add_dataset(dataset)).await?;
     visit(&objects, &caller, &namespace, &["inputs"], |process| graph.add_process(process)).await?;
     Ok(Json(graph.lineage(&dataset.metadata.uid, version.map(|version| version.number))))

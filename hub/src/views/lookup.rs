@@ -5,6 +5,7 @@
 
 use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
+use fluvial_model::kinds::dataset::reference;
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
 use fluvial_model::manifest::{RelativePath, Root};
 use fluvial_model::resource::Resource;
@@ -25,6 +26,21 @@ pub(super) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> R
     found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
 }
 
+/// If a reference is a time, replaces it by the number of the version that was current then. Reads choose by a time
+/// only among the versions whose files are stored, but a list of files is there for each version.
+pub(super) fn for_listing(dataset: &Dataset, reference: Option<&str>) -> Result<Option<String>, ApiError> {
+    let now = jiff::Timestamp::now();
+    match dataset.status.as_ref().zip(reference) {
+        Some((status, reference)) if reference::time(reference, now).is_some() => {
+            let version = status.resolve_listing(reference, now);
+            let version =
+                version.map_err(|why| ApiError::NoSuchVersion { dataset: dataset.metadata.name.clone(), why })?;
+            Ok(Some(version.number.to_string()))
+        }
+        _ => Ok(reference.map(str::to_owned)),
+    }
+}
+
 /// Resolves one side of a diff. `asked` may name a version of the dataset, or the root of a version of another dataset
 /// in the same namespace that the caller may also compare.
 pub(super) async fn comparable_version(
@@ -33,7 +49,7 @@ pub(super) async fn comparable_version(
     asked: Option<&str>,
     caller: &Extensions,
 ) -> Result<Root, ApiError> {
-    let own = resolve(objects, dataset, asked).await;
+    let own = resolve(objects, dataset, for_listing(dataset, asked)?.as_deref()).await;
     let root = asked.unwrap_or_default();
     let (Err(ApiError::NoSuchVersion { .. }), Ok(other)) = (&own, root.parse()) else { return own };
     let namespace = dataset.metadata.namespace.as_str();

@@ -9,8 +9,8 @@ use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use fluvial_model::manifest::{
-    Aspect, Change, Difference, Entry, Item, ReadError, RelativePath, Renames, Root, diff as diff_trees,
-    list as list_tree, lookup, walk,
+    Aspect, BlockHash, Change, Difference, Entry, Item, ReadError, RelativePath, Renames, Root, diff as diff_trees,
+    empty_tree, list as list_tree, lookup, walk,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::lookup::{comparable_version, dataset, path};
+use super::lookup::{comparable_version, dataset, for_listing, path};
 use super::state::{TREE_PERMIT_TIMEOUT, ViewsState};
 use crate::reads::resolve;
 use crate::status::ApiError;
@@ -39,6 +39,9 @@ pub(super) struct TreeQuery {
     /// Describe the path itself, whatever its type.
     #[serde(default)]
     stat: bool,
+    /// No file will be read, so a time selects the version that was current then.
+    #[serde(default)]
+    listing: bool,
 }
 
 #[derive(Deserialize)]
@@ -104,7 +107,8 @@ pub(super) async fn list(
     Query(query): Query<TreeQuery>,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-    let root = resolve(&state.objects, &dataset, query.root.as_deref()).await?;
+    let reference = if query.listing { for_listing(&dataset, query.root.as_deref())? } else { query.root };
+    let root = resolve(&state.objects, &dataset, reference.as_deref()).await?;
     let directory = path(query.path.as_deref())?;
     if query.stat {
         let mut item = look_up(&state, root, &directory).await?;
@@ -163,10 +167,16 @@ pub(super) async fn diff(
     extensions: Extensions,
 ) -> Result<Response, ApiError> {
     let dataset = dataset(&state.objects, &namespace, &name).await?;
-
-    let from = comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?;
+    let (empty, empty_block) = empty_tree();
+    let is_new = dataset.status.as_ref().is_some_and(|it| it.is_newer_than(&query.from, jiff::Timestamp::now()));
+    let from = if is_new {
+        empty
+    } else {
+        comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?
+    };
     let to = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
-    let get = state.blocks.getter();
+    let stored = state.blocks.getter();
+    let get = move |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { stored(hash) };
     let (compared, known) = tokio::sync::oneshot::channel();
     let lines = stream_lines(&state, move |send| {
         let _ = compared.send(has_digests(from, &get) && has_digests(to, &get));
@@ -200,7 +210,7 @@ pub(super) async fn stream_lines(
 
 /// Whether a version records the digests of its files. A version has digests either for all files or only for a few
 /// rewritten files, so checking the first 1,000 is enough.
-fn has_digests(root: Root, get: &impl Fn(&fluvial_model::manifest::BlockHash) -> Option<Bytes>) -> bool {
+fn has_digests(root: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> bool {
     let files = walk(root, get).map_while(Result::ok).filter(|(_, entry)| matches!(entry, Entry::File(_)));
     files.take(1000).all(|(_, entry)| entry.digest().is_some())
 }
@@ -209,7 +219,7 @@ fn compare(
     from: Root,
     to: Root,
     renames: &Renames,
-    get: &impl Fn(&fluvial_model::manifest::BlockHash) -> Option<Bytes>,
+    get: &impl Fn(&BlockHash) -> Option<Bytes>,
     mut send: impl FnMut(Value) -> bool,
 ) {
     let mut visit = |difference: Difference| {
@@ -256,7 +266,7 @@ mod tests {
     use std::cell::RefCell;
     use std::collections::HashMap;
 
-    use fluvial_model::manifest::{BlockHash, Digest, File, RelativePath, TreeBuilder};
+    use fluvial_model::manifest::{Digest, File, RelativePath, TreeBuilder};
 
     use super::*;
 

@@ -36,14 +36,24 @@ type Name = Path<(String, String)>;
 pub(super) struct VersionQuery {
     #[serde(alias = "root")]
     version: Option<String>,
+    /// No file will be read, so a time selects the version that was current then.
+    #[serde(default)]
+    listing: bool,
 }
 
 impl VersionQuery {
+    pub(super) fn for_listing(self) -> Self {
+        Self { listing: true, ..self }
+    }
+
     /// The version that the query names, if it names one.
     pub(super) fn resolve(&self, dataset: &Dataset) -> Result<Option<Version>, ApiError> {
         let Some(reference) = &self.version else { return Ok(None) };
-        let found = dataset.status.clone().unwrap_or_default().resolve_at(reference, Timestamp::now()).cloned();
-        found.map(Some).map_err(|why| refused(&dataset.metadata.name, why.into()))
+        let status = dataset.status.clone().unwrap_or_default();
+        let now = Timestamp::now();
+        let found =
+            if self.listing { status.resolve_listing(reference, now) } else { status.resolve_at(reference, now) };
+        found.cloned().map(Some).map_err(|why| refused(&dataset.metadata.name, why.into()))
     }
 }
 
@@ -87,6 +97,7 @@ pub(super) async fn list(
     if let Some((status, reference)) = dataset.status.as_ref().zip(query.version.as_deref())
         && status.resolve(reference).is_err()
         && let Some(Ok(selection)) = status.select_by_time(reference, Timestamp::now())
+        && let Ok(selection) = if query.listing { selection.for_listing() } else { Ok(selection) }
     {
         answer["selection"] = selection.to_string().into();
     }

@@ -28,7 +28,7 @@ mod selection;
 pub mod text;
 
 pub use block::{BlockRef, DecodeError, Item, Node, PageEntry, decode};
-pub use build::{BuildError, Built, TreeBuilder};
+pub use build::{BuildError, Built, TreeBuilder, empty_tree};
 pub use diff::{Aspect, Change, Difference, diff};
 pub use hash::{BlockHash, Digest, HashError, Root, short_hash};
 pub use patch::{Edit, PatchError, patch, removal};

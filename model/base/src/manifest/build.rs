@@ -99,6 +99,13 @@ impl Open {
     }
 }
 
+/// The root and the only block of the tree without entries, with which a first version is compared.
+#[must_use]
+pub fn empty_tree() -> (Root, bytes::Bytes) {
+    let block = seal_page(0, &[]);
+    (BlockHash::of(&block).into(), block.into())
+}
+
 /// Whether the block of `level` ends with the child named `name`.
 pub(super) fn is_boundary(name: &str, level: usize) -> bool {
     let hash = blake3::hash(name.as_bytes());

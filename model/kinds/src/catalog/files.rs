@@ -36,7 +36,8 @@ pub struct DirectoryRow {
 /// A row of `file_changes`.
 #[derive(Debug, Hash)]
 pub struct ChangeRow {
-    pub from: u64,
+    /// `None` if the dataset is newer than the time that was asked for.
+    pub from: Option<u64>,
     pub to: Arc<VersionName>,
     pub path: String,
     pub old: Option<Entry>,
@@ -81,7 +82,8 @@ computed_table! {
     |row: &ChangeRow| {
         namespace: Text "The dataset's namespace." = &row.to.namespace;
         dataset: Text "The dataset's name." = &row.to.dataset;
-        from_version: Integer "The old version; by default the one before `to_version` in the history." = row.from;
+        from_version: Integer "The old version; by default the one before `to_version` in the history. Null if the \
+            dataset is newer than the time that is asked for." = row.from;
         to_version: Integer "The new version; by default the current one." = row.to.number;
         path: Text "The path in the dataset." = &row.path;
         change: Text "`added`, `removed` or `changed`." = match (&row.old, &row.new) {

@@ -355,6 +355,22 @@ impl DatasetStatus {
         self.resolve(reference).or_else(|unknown| Ok(self.select_by_time(reference, now).ok_or(unknown)??.version))
     }
 
+    /// Like [`Self::resolve_at`], for a question that needs only the list of files. A time then selects the version that
+    /// was current.
+    pub fn resolve_listing(&self, reference: &str, now: Timestamp) -> Result<&Version, UnknownVersion> {
+        self.resolve(reference).or_else(|unknown| {
+            let time = reference::time(reference, now).ok_or(unknown)?;
+            Ok(reference::by_time(&self.versions, (self.version, now), time, |_| true)?.for_listing()?.version)
+        })
+    }
+
+    /// Whether a reference is a time before the dataset's first version.
+    #[must_use]
+    pub fn is_newer_than(&self, reference: &str, now: Timestamp) -> bool {
+        let is_too_early = matches!(self.resolve_listing(reference, now), Err(UnknownVersion::TooEarly { .. }));
+        is_too_early && self.version_numbered(1).is_some()
+    }
+
     /// What a reference selects if it is read as a time. `None` if it is no time.
     #[must_use]
     pub fn select_by_time(&self, reference: &str, now: Timestamp) -> Option<Result<Selection<'_>, UnknownVersion>> {

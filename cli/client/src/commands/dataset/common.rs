@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::client::{self, JSON, MERGE_PATCH};
 use crate::commands::options::OptionsSecret;
-use crate::commands::times::explain_time;
+use crate::commands::times::{LISTING, explain_listed_time};
 use crate::kinds::in_path;
 use crate::wait::{self, Check, Unusable, interruptible};
 use crate::{objects, output};
@@ -224,11 +224,11 @@ pub(crate) fn name_and_version<'a>(text: &'a str, flag: Option<&'a str>) -> Resu
 /// The manifest root of `NAME[@REF]`.
 pub(super) async fn root(client: &Client, namespace: &str, text: &str) -> Result<String> {
     let (name, reference) = name_and_version(text, None)?;
-    explain_time(client, namespace, (name, reference)).await;
+    explain_listed_time(client, namespace, (name, reference)).await;
     let dataset = path(namespace, name)?;
     let (url, pointer) = match reference {
         Some(reference) => {
-            (client::with_query(&format!("{dataset}/tree"), [("root", reference), ("stat", "true")]), "/root")
+            (client::with_query(&format!("{dataset}/tree"), [("root", reference), ("stat", "true"), LISTING]), "/root")
         }
         None => (dataset, "/status/root"),
     };

@@ -15,7 +15,7 @@ use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::outcome;
 use crate::commands::places::{self, AccessArgs};
-use crate::commands::times::explain_time;
+use crate::commands::times::{LISTING, explain_listed_time, explain_time};
 use crate::kinds::in_path;
 use crate::lines::{self, chunk};
 use crate::location::is_location;
@@ -164,10 +164,11 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     Box::pin(places::refuse_bare_folders(client, arguments.namespace.of(client), names, &[])).await?;
     let (name, directory) = split_path(&arguments.place);
     let (name, reference) = name_and_version(name, arguments.root.as_deref())?;
-    explain_time(client, arguments.namespace.of(client), (name, reference)).await;
+    explain_listed_time(client, arguments.namespace.of(client), (name, reference)).await;
     let url = format!("{}/tree", path(arguments.namespace.of(client), name)?);
     if arguments.total {
-        let query = [("path", directory.trim_matches('/')), ("root", reference.unwrap_or_default()), ("stat", "true")];
+        let query =
+            [("path", directory.trim_matches('/')), ("root", reference.unwrap_or_default()), ("stat", "true"), LISTING];
         let mut total = Total::default();
         total.add(&client::get(client, &client::with_query(&url, query), JSON).await?["items"][0]);
         return total.print(&arguments);
@@ -181,7 +182,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
         let mut directories = Vec::new();
         let mut after = None::<String>;
         loop {
-            let mut query = vec![("path", at.as_str()), ("limit", PAGE)];
+            let mut query = vec![("path", at.as_str()), ("limit", PAGE), LISTING];
             query.extend(version.as_deref().map(|root| ("root", root)));
             query.extend(after.as_deref().map(|name| ("after", name)));
             let mut page = client::get(client, &client::with_query(&url, query), JSON).await?;
@@ -319,7 +320,7 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
         _ => bail!("name one or two versions, as in `fluvial dataset diff {name}@1 {name}@2`"),
     };
     for reference in [Some(&from), to.as_ref()] {
-        explain_time(client, namespace, (name, reference.map(String::as_str))).await;
+        explain_listed_time(client, namespace, (name, reference.map(String::as_str))).await;
     }
     if to.is_none() {
         Box::pin(scan_now(client, namespace, name)).await?;

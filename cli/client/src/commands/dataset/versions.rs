@@ -15,7 +15,7 @@ use super::common::{copies_of, name_and_version, path, scan_now};
 use super::file_history::{EraseArgs, FileHistory};
 use crate::args::{Namespace, duration};
 use crate::client::{self, JSON};
-use crate::commands::times::explain_time;
+use crate::commands::times::{explain_listed_time, explain_time};
 use crate::objects;
 use crate::output::{self, Form};
 use crate::wait::{self, Check};
@@ -104,7 +104,11 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     let (name, version) = name_and_version(dataset, None)?;
     let (namespace, file) = (target.namespace.of(client), file.trim_start_matches("./").trim_matches('/'));
     let file_history = FileHistory { client, namespace, name, file, output: target.output };
-    explain_time(client, namespace, (name, version)).await;
+    if matches!(command, Command::Lineage(_)) {
+        explain_listed_time(client, namespace, (name, version)).await;
+    } else {
+        explain_time(client, namespace, (name, version)).await;
+    }
     let history = History { client, name, path: path(namespace, name)?, output: target.output };
     match command {
         Command::Versions { erase, .. } if erase.erase => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use fluvial_base::manifest::diff::Differences;
-use fluvial_base::manifest::{Change, Difference, Entry, HashError, ReadError, Root};
+use fluvial_base::manifest::{BlockHash, Change, Difference, Entry, HashError, ReadError, Root, empty_tree};
 use fluvial_kinds::catalog::Table;
 use fluvial_kinds::catalog::files::{ChangeRow, FILE_CHANGES, VersionName};
 use fluvial_kinds::kinds::DatasetStatus;
@@ -55,18 +55,21 @@ impl Scan for Changes {
 }
 
 impl Changes {
+    /// The versions to compare. A dataset that is newer than the time asked for has no old version.
     fn pairs<'a>(
         &mut self,
         head: &Head,
         status: &'a DatasetStatus,
-    ) -> Result<Vec<(&'a Version, &'a Version)>, Failure> {
+    ) -> Result<Vec<(Option<&'a Version>, &'a Version)>, Failure> {
+        let is_new = self.scope.asks_for_earlier_time("from_version", status);
         let mut asked =
             |column| self.scope.asks_for(column).then(|| self.scope.versions(column, head, status)).transpose();
         let (olds, news) = (asked("from_version")?, asked("to_version")?);
         let mut pairs = Vec::new();
         for to in news.unwrap_or_else(|| status.current_version().into_iter().collect()) {
             let previous = status.versions.iter().rfind(|version| version.number < to.number);
-            pairs.extend(olds.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (*from, to)));
+            pairs.extend(olds.as_deref().unwrap_or(previous.as_slice()).iter().map(|from| (Some(*from), to)));
+            pairs.extend(is_new.then_some((None, to)));
         }
         Ok(pairs)
     }
@@ -100,7 +103,7 @@ impl Side {
 }
 
 struct Comparison {
-    from: u64,
+    from: Option<u64>,
     to: Arc<VersionName>,
     old: Side,
     new: Side,
@@ -108,14 +111,25 @@ struct Comparison {
 }
 
 impl Comparison {
-    fn new(reading: &Reading, name: &Arc<VersionName>, from: &Version, to: &Version) -> Result<Self, HashError> {
-        let (old, new) = (Side::new(reading, from, to)?, Side::new(reading, to, from)?);
+    fn new(
+        reading: &Reading,
+        name: &Arc<VersionName>,
+        from: Option<&Version>,
+        to: &Version,
+    ) -> Result<Self, HashError> {
+        let (empty, _) = empty_tree();
+        let old = from.map_or(Ok(Side { root: empty, compared: empty }), |from| Side::new(reading, from, to))?;
+        let new = Side::new(reading, to, from.unwrap_or(to))?;
         let differences = Differences::new(old.compared, new.compared);
-        Ok(Self { from: from.number, to: Arc::clone(name), old, new, differences })
+        Ok(Self { from: from.map(|from| from.number), to: Arc::clone(name), old, new, differences })
     }
 
     fn next_row(&mut self, reading: &Reading) -> Result<Option<ChangeRow>, ReadError> {
-        while let Some(difference) = self.differences.next(&|hash| reading.block(hash))? {
+        let get = |hash: &BlockHash| match self.from {
+            None if *hash == self.old.root.block() => Some(empty_tree().1),
+            _ => reading.block(hash),
+        };
+        while let Some(difference) = self.differences.next(&get)? {
             let Some(Difference { path, change }) = difference.ignoring_unknown_digests() else { continue };
             let (old, new) = match change {
                 Change::Added(entry) => (None, Some(entry)),

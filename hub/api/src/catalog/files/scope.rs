@@ -121,12 +121,20 @@ impl Scope {
                 continue;
             }
             let message = |error| format!("dataset {}/{} {error}", head.name.0, head.name.1);
-            match status.resolve_at(value, jiff::Timestamp::now()) {
+            let now = jiff::Timestamp::now();
+            match status.resolve_listing(value, now) {
                 Ok(found) => {
                     self.references.insert(value.clone(), None);
                     versions.retain(|version| version.number == found.number);
                 }
                 Err(error @ UnknownVersion::Ambiguous(_)) => return Err(invalid(message(error))),
+                // Leaving this dataset out would make the answer look complete.
+                Err(error @ (UnknownVersion::Forgotten { .. } | UnknownVersion::TooEarly { .. }))
+                    if !status.is_newer_than(value, now) =>
+                {
+                    let advice = format!("to query the other datasets, add the condition dataset != '{}'", head.name.1);
+                    return Err(invalid(format!("{}; {advice}", message(error))));
+                }
                 Err(error) => {
                     self.references.entry(value.clone()).or_insert_with(|| Some(message(error)));
                     versions.clear();
@@ -134,6 +142,14 @@ impl Scope {
             }
         }
         Ok(versions)
+    }
+
+    /// Whether a condition on `column` names a time before the dataset's first version. That time then counts as known.
+    pub fn asks_for_earlier_time(&mut self, column: &str, status: &DatasetStatus) -> bool {
+        let value = self.conditions.value(column, Test::Equal);
+        let earlier = value.filter(|value| status.is_newer_than(value, jiff::Timestamp::now()));
+        self.references.extend(earlier.map(|value| (value.to_owned(), None)));
+        earlier.is_some()
     }
 
     fn check_references(&mut self) -> Result<(), Failure> {
@@ -158,7 +174,7 @@ impl Scope {
         let literal = self.conditions.0.iter().filter(|condition| condition.is_literal).cloned().collect();
         let mut all = Self::new(&self.reading, Conditions(literal), None)?;
         while let Some(head) = all.next_dataset()? {
-            if self.reading.status(&head.name)?.resolve_at(&reference, jiff::Timestamp::now()).is_ok() {
+            if self.reading.status(&head.name)?.resolve_listing(&reference, jiff::Timestamp::now()).is_ok() {
                 lock(&self.reading.known_references).insert(reference);
                 return Ok(true);
             }

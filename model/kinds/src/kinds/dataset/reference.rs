@@ -31,6 +31,11 @@ pub enum UnknownVersion {
     #[error("has no version from {asked:.0} or before: its oldest is from {oldest:.0}")]
     TooEarly { asked: Timestamp, oldest: Timestamp },
     #[error(
+        "no longer has the version that was current at {asked:.0}: it had no tag, and has left the history. The nearest \
+         earlier one is version {nearest}"
+    )]
+    Forgotten { asked: Timestamp, nearest: u64 },
+    #[error(
         "has no version from {asked:.0}, which is in the future: it is {now:.0} now, and a time is in UTC unless it has an \
          offset, as in 2026-12-30T08:00+09:00"
     )]
@@ -66,6 +71,14 @@ pub struct Selection<'a> {
     pub version: &'a Version,
     /// The version that was current at that time, if the history has it.
     pub current_then: Option<&'a Version>,
+}
+
+impl Selection<'_> {
+    /// Selects the version that was current then, whether or not its files are stored.
+    pub fn for_listing(self) -> Result<Self, UnknownVersion> {
+        let forgotten = UnknownVersion::Forgotten { asked: self.time, nearest: self.version.number };
+        Ok(Self { version: self.current_then.ok_or(forgotten)?, ..self })
+    }
 }
 
 impl fmt::Display for Selection<'_> {
@@ -251,6 +264,10 @@ mod tests {
         }
         assert_eq!((number(35_000, &[3]), number(35_000, &[1, 2, 3])), (Ok(2), Ok(3)));
         assert!(select(35_000, &[3]).unwrap().to_string().ends_with("kept: version 3 was current then"));
+        assert_eq!(select(35_000, &[3]).unwrap().for_listing().map(|it| it.version.number), Ok(3));
+        let without_second = [versions[0].clone(), versions[2].clone()];
+        let forgotten = by_time(&without_second, (1, at(50_000)), at(25_000), |_| true).unwrap().for_listing();
+        assert_eq!(forgotten, Err(UnknownVersion::Forgotten { asked: at(25_000), nearest: 1 }));
         assert_eq!(number(9_000, &[]), Err(UnknownVersion::TooEarly { asked: at(9_000), oldest: at(10_000) }));
         assert_eq!(number(3_600_000, &[]), Err(UnknownVersion::Future { asked: at(3_600_000), now: at(50_000) }));
     }
