@@ -1,10 +1,10 @@
-//! ⑧ The leader's controllers that send requests to agents. All other controllers are in the planner, which meets
-//! agents only in the store.
+//! ⑧ The leader's controllers that send requests to agents or read manifests. All other controllers are in the
+//! planner, which knows only the store.
 //!
 //! [`write_check`] finds out whether a Storage can be written to. [`health_check`] finds out whether a Storage still
 //! answers and still has its copies, and runs [`catch_up`] for copies that are newer than a restored hub.
 //! [`orphan_check`] finds out whether the copies of deleted datasets still exist. All three
-//! controllers run in the loop of [`storage_loop`].
+//! controllers run in the loop of [`storage_loop`]. [`unchanged_files`] finds out which files versions share.
 
 mod catch_up;
 mod health_check;
@@ -12,6 +12,7 @@ mod orphan_check;
 mod storage_cache;
 mod storage_loop;
 mod store;
+mod unchanged_files;
 mod write_check;
 
 use futures::future::BoxFuture;
@@ -34,4 +35,9 @@ pub(crate) fn run_health_checks(state: ViewsState) -> BoxFuture<'static, ()> {
 /// Runs the checks of orphaned copies whenever this hub leads.
 pub(crate) fn run_orphan_checks(state: ViewsState) -> BoxFuture<'static, ()> {
     storage_loop::run::<OrphanCheck>(state)
+}
+
+/// Compares the files of versions whenever this hub leads.
+pub(crate) fn run_version_comparisons(state: ViewsState) -> BoxFuture<'static, ()> {
+    Box::pin(unchanged_files::run(state))
 }

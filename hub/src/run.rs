@@ -485,6 +485,7 @@ impl Components {
             tasks.spawn(elections::report(store.clone(), objects.clone(), clock).boxed());
             tasks.spawn(controllers::run_write_checks(views.clone()));
             tasks.spawn(controllers::run_orphan_checks(views.clone()));
+            tasks.spawn(controllers::run_version_comparisons(views.clone()));
             tasks.spawn(controllers::run_health_checks(views));
             tasks.set.spawn(planner::run(planning, cancel.clone()));
         }

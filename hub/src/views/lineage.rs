@@ -1,35 +1,110 @@
 //! Reports the lineage of a version: the jobs that made it, and what was made from it. The lineage uses only the
 //! datasets and jobs that the caller may get.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use fluvial_model::access::ActionTarget;
-use fluvial_model::copies::versions::lineage::Graph;
+use fluvial_model::copies::versions::lineage::{Graph, versions_in};
+use fluvial_model::copies::versions::unchanged_files;
+use fluvial_model::kinds::Dataset;
 use fluvial_model::kinds::dataset::history::Lineage;
 use fluvial_model::resource::Resource;
 use fluvial_raft::Consistency;
+use serde::Deserialize;
 
 use super::lookup::dataset;
 use super::state::ViewsState;
+use super::tree;
 use super::versions::VersionQuery;
 use crate::access::Verb;
 use crate::api::allowed;
+use crate::catalog::RowFilter;
 use crate::objects::{Objects, visit_all};
 use crate::status::ApiError;
 
 /// `GET lineage`.
 pub(super) async fn show(
-    State(ViewsState { objects, .. }): State<ViewsState>,
+    State(state): State<ViewsState>,
     Path((namespace, name)): Path<(String, String)>,
     Query(query): Query<VersionQuery>,
     caller: Extensions,
 ) -> Result<Json<Lineage>, ApiError> {
-    let dataset = dataset(&objects, &namespace, &name).await?;
-    let (version, mut graph) = (query.for_listing().resolve(&dataset)?, Graph::default());
-    visit(&objects, &caller, &namespace, &["madeBy", "earlierUids"], |dataset| graph.add_dataset(dataset)).await?;
-    visit(&objects, &caller, &namespace, &["inputs"], |process| graph.add_process(process)).await?;
-    Ok(Json(graph.lineage(&dataset.metadata.uid, version.map(|version| version.number))))
+    let objects = &state.objects;
+    let mut asked = Box::new(dataset(objects, &namespace, &name).await?);
+    let version = query.for_listing().resolve(&asked)?;
+    let namespaces = connected_namespaces(&state, &namespace).await?;
+    let mut graph = Graph::default();
+    // The controller may not have compared a version that is only a moment old.
+    let mut uncompared = Vec::new();
+    for namespace in &namespaces {
+        let add = |dataset: &Dataset| {
+            if dataset.status.as_ref().is_some_and(unchanged_files::is_due) {
+                uncompared.push(dataset.clone());
+            } else {
+                graph.add_dataset(dataset);
+            }
+        };
+        visit(objects, &caller, namespace, &["madeBy", "earlierUids"], add).await?;
+    }
+    let get = state.blocks.getter();
+    let compare = move || {
+        let all = uncompared.iter_mut().chain([&mut *asked]);
+        all.filter_map(|it| it.status.as_mut()).for_each(|status| unchanged_files::compare(status, &get));
+        Ok((uncompared, asked))
+    };
+    let (compared, asked) = tree::reading(&state, compare).await?;
+    compared.iter().for_each(|dataset| graph.add_dataset(dataset));
+    for namespace in &namespaces {
+        visit(objects, &caller, namespace, &["inputs"], |process| graph.add_process(process)).await?;
+    }
+    let mut lineage = graph.lineage(&asked, version.map(|version| version.number));
+    mark_deleted(objects, &caller, &namespace, &mut lineage).await?;
+    Ok(Json(lineage))
+}
+
+/// A namespace, and all that are connected with it by jobs which read the datasets of another.
+async fn connected_namespaces(state: &ViewsState, namespace: &str) -> Result<BTreeSet<String>, ApiError> {
+    #[derive(Deserialize)]
+    struct Edge {
+        namespace: String,
+        input_namespace: String,
+    }
+    const EDGES: &str = "select distinct input_namespace, namespace from lineage where input_namespace != namespace";
+    let edges: Vec<Edge> = state.rows(EDGES, &RowFilter::All).await?;
+    let mut found = BTreeSet::from([namespace.to_owned()]);
+    while let Some(edge) = edges.iter().find(|it| found.contains(&it.namespace) != found.contains(&it.input_namespace))
+    {
+        found.extend([edge.namespace.clone(), edge.input_namespace.clone()]);
+    }
+    Ok(found)
+}
+
+/// Marks the versions whose datasets are gone, as far as the caller may know that.
+async fn mark_deleted(
+    objects: &Objects,
+    caller: &Extensions,
+    home: &str,
+    lineage: &mut Lineage,
+) -> Result<(), ApiError> {
+    let mut is_deleted = BTreeMap::new();
+    for id in versions_in(lineage).collect::<Vec<_>>() {
+        let namespace = if id.namespace.is_empty() { home } else { &id.namespace };
+        if !is_deleted.contains_key(&id.uid) && may_get::<Dataset>(caller, namespace, &id.dataset) {
+            let found = objects.get::<Dataset>(namespace, &id.dataset, Consistency::Stale).await?;
+            is_deleted.insert(id.uid.clone(), found.is_none_or(|stored| stored.object.metadata.uid != id.uid));
+        }
+        id.deleted = is_deleted.get(&id.uid) == Some(&true);
+    }
+    Ok(())
+}
+
+fn may_get<R: Resource>(caller: &Extensions, namespace: &str, name: &str) -> bool {
+    let on =
+        ActionTarget::Resource { group: R::INFO.group, resource: R::INFO.plural, subresource: "", namespace, name };
+    allowed(caller, Verb::Get, on, None).is_ok()
 }
 
 /// Visits the objects of a namespace that the caller may get. To save time, an object whose JSON contains none of the
@@ -41,11 +116,8 @@ async fn visit<R: Resource>(
     fields: &[&str],
     mut visit: impl FnMut(&R) + Send,
 ) -> Result<(), ApiError> {
-    let (prefix, group, resource) = (R::INFO.key(namespace, ""), R::INFO.group, R::INFO.plural);
-    let may_get = |name: &str| {
-        allowed(caller, Verb::Get, ActionTarget::Resource { group, resource, subresource: "", namespace, name }, None)
-            .is_ok()
-    };
+    let prefix = R::INFO.key(namespace, "");
+    let may_get = |name: &str| may_get::<R>(caller, namespace, name);
     let has_field = |value: &[u8]| str::from_utf8(value).is_ok_and(|text| fields.iter().any(|it| text.contains(it)));
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let chosen = page.iter().filter(|kv| has_field(&kv.value) && kv.key.strip_prefix(&prefix).is_some_and(may_get));

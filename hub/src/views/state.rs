@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::wrong_files::WrongFiles;
 use crate::audit::AuditBuffer;
 use crate::blocks::Blocks;
-use crate::catalog::QueryEngine;
+use crate::catalog::{Format, QueryEngine, RowFilter};
 use crate::enrol::Issuer;
 use crate::metrics::RequestMetrics;
 use crate::objects::Objects;
@@ -17,6 +18,7 @@ use crate::own_state::OwnState;
 use crate::peers::Peers;
 use crate::sessions::{Registry, SessionContext};
 use crate::snapshot::save::Saver;
+use crate::status::ApiError;
 
 /// The maximum number of concurrent tree reads. Each holds one of the blocking pool's 512 threads, and disks gain
 /// nothing from more.
@@ -74,6 +76,12 @@ impl ViewsState {
             locations: Arc::default(),
             wrong_files: Arc::default(),
         }
+    }
+
+    /// The rows of a query that a handler needs.
+    pub(super) async fn rows<R: DeserializeOwned>(&self, sql: &str, filter: &RowFilter) -> Result<Vec<R>, ApiError> {
+        let answer = self.catalog.query(sql, Format::Json, filter).await?;
+        serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })
     }
 }
 

@@ -62,7 +62,7 @@ pub const TABLES: &[Table] = &[
 
 /// The projection of a hub's objects into SQL rows. Increase its version whenever the computation of a column's value
 /// changes.
-pub const PROJECTION: Projection = Projection { tables: TABLES, version: 2, changes };
+pub const PROJECTION: Projection = Projection { tables: TABLES, version: 3, changes };
 
 /// The rows of the value stored at `key`. Unknown keys and invalid values have none.
 #[must_use]

@@ -239,7 +239,10 @@ impl Description {
     pub(crate) fn withhold_private_names(&mut self) {
         self.sources.iter_mut().for_each(withhold_address);
         self.cutover.iter_mut().for_each(|cutover| withhold_address(&mut cutover.source));
-        self.versions.iter_mut().flat_map(|version| &mut version.made_by).for_each(|job| job.creator.clear());
+        for job in self.versions.iter_mut().flat_map(|version| &mut version.made_by) {
+            job.creator.clear();
+            job.other_inputs.clear();
+        }
     }
 
     pub(crate) fn withholds_sources(&self) -> bool {

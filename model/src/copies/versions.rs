@@ -11,6 +11,7 @@ pub mod retention;
 pub(crate) mod shared_root;
 #[cfg(test)]
 mod tests;
+pub mod unchanged_files;
 
 pub use self::keeping::{Keeping, keeping};
 pub(crate) use self::keeping::{keeping_in, may_have_files_of};

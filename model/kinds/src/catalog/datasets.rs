@@ -13,7 +13,7 @@ use crate::uri::redacted;
 table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
-    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [lacks_digests, namespace, name]],
+    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [lacks_digests, namespace, name], [earlier_uids]],
     fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;
@@ -51,6 +51,9 @@ table! {
             = status.digests().is_none_or(|digests| digests.missing > 0);
         files_root: Text "The root of the manifest that `files` shows. It may have more digests than `root`."
             = status.digests().map(|digests| digests.root);
+        uid: Text "Its uid, which distinguishes it from an earlier dataset of the same name." = &meta.uid;
+        earlier_uids: Text "The uids that it had before it was renamed, as a JSON array; null if it never was."
+            = json(&status.earlier_uids).filter(|_| !status.earlier_uids.is_empty());
         described_version: Integer "The version that `tables` and `columns` show: the current one, once its files are read."
             = status.described_version().map(|version| version.number);
         contents_root: Text "The root of that version's description."

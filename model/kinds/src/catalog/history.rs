@@ -4,8 +4,8 @@ use fluvial_base::table::{Row, Rows};
 use jiff::Timestamp;
 
 use super::declare::{json, non_empty, table};
-use crate::kinds::dataset::history::{Version, VersionId};
-use crate::kinds::{DATA_GROUP, DataProcessStatus, DatasetStatus};
+use crate::kinds::dataset::history::{Producer, Version, VersionId};
+use crate::kinds::{DATA_GROUP, DataProcessStatus, DatasetStatus, OperationPhase};
 use crate::meta::ObjectMeta;
 
 table! {
@@ -41,20 +41,23 @@ struct Job<'a> {
     creator: Option<&'a str>,
     finished: Option<Timestamp>,
     inputs: &'a [VersionId],
+    has_failed: bool,
+    /// For a job with an output: its record, and the number of the version that it wrote.
+    record: Option<(&'a Producer, u64)>,
 }
 
 table! {
     LINEAGE = "lineage",
-    "What jobs read and wrote: a row for each pair of an input and an output. It lasts as long as the output's \
-     version or, without an output, as long as the job.",
+    "What jobs read and wrote: a row for each pair of an input and a version that has files of the job. It lasts as \
+     long as that version or, without an output, as long as the job.",
     rows: [
         Rows::DATASET.named("output_dataset").when("output_dataset IS NOT NULL"),
         Rows::namespaced(DATA_GROUP, "dataprocesses").named("job").when("output_dataset IS NULL"),
     ],
-    indexes: [[namespace, output_dataset, output_version, job], [namespace, input_dataset]],
+    indexes: [[namespace, output_dataset, output_version, job], [namespace, input_dataset], [input_namespace, namespace]],
     fn lineage_row(job: &Job<'_>, input: Option<&VersionId>, output: Option<(&str, &Version)>) {
-        namespace: Text "The namespace of the job and its datasets." = job.namespace;
-        job: Text "The DataProcess's name." = job.name;
+        namespace: Text "The namespace of the job and its output." = job.namespace;
+        job: Text "The name of the DataProcess, or of the job that was reported." = job.name;
         job_uid: Text "The job's uid, which distinguishes jobs of the same name." = job.uid;
         creator: Text "The user who created it." = job.creator;
         finished_at: Time "When it ended." = job.finished;
@@ -62,9 +65,29 @@ table! {
         input_version: Integer "The version that the job read." = input.map(|it| it.version);
         input_root: Text "The input version's root when the job read it." = input.map(|it| &it.root);
         output_dataset: Text "A dataset that the job wrote; null if it wrote none." = output.map(|(name, _)| name);
-        output_version: Integer "The version that the job made." = output.map(|(_, it)| it.number);
+        output_version: Integer "The version that the job made, or a later one with some of its files unchanged." = output.map(|(_, it)| it.number);
         output_root: Text "The output version's root." = output.map(|(_, it)| &it.root);
+        written_version: Integer "The version that the job made." = job.record.map(|(_, number)| number);
+        input_namespace: Text "The input's namespace."
+            = input.map(|it| non_empty(&it.namespace).unwrap_or(job.namespace));
+        input_uid: Text "The input's uid, which distinguishes datasets of the same name." = input.map(|it| &it.uid);
+        input_deleted: Integer "1 if the input has been deleted, whatever has its name now, or if you may not see it."
+            = input.is_none().then_some(false),
+            or "SELECT CASE WHEN EXISTS (SELECT 1 FROM datasets d WHERE d.namespace = t.input_namespace \
+                AND d.name = t.input_dataset AND d.uid = t.input_uid) THEN 0 ELSE NOT EXISTS (SELECT 1 FROM datasets d \
+                WHERE d.earlier_uids > '' AND instr(d.earlier_uids, t.input_uid) > 0) END";
+        failed: Integer "1 if the job has failed or was cancelled." = job.has_failed;
+        reported: Integer "1 if a client has reported the run, and Fluvial has not seen it."
+            = job.record.is_some_and(|(record, _)| record.reported);
+        other_inputs: Text "The places that a reported run has read and that belong to no dataset, as a JSON array."
+            = job.record.filter(|(record, _)| !record.other_inputs.is_empty()).and_then(|(it, _)| json(&it.other_inputs));
     }
+}
+
+/// The jobs that wrote the files of a version, each with the number of the version that it made.
+fn makers<'a>(status: &'a DatasetStatus, version: &'a Version) -> impl Iterator<Item = (&'a Producer, u64)> {
+    let ancestors = version.inherited().iter().filter_map(|number| status.version_numbered(*number));
+    ancestors.chain([version]).flat_map(|made| made.made_by.iter().map(|producer| (producer, made.number)))
 }
 
 /// The rows of a dataset's versions and their lineage. Versions that are identical in `other` are left out.
@@ -76,11 +99,12 @@ pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &Data
     for version in &status.versions {
         let is_current = version.number == status.version;
         let found = others.binary_search_by_key(&version.number, |it| it.number);
-        if found.is_ok_and(|at| others[at] == *version) && is_current == (version.number == other.version) {
+        let is_same = found.is_ok_and(|at| others[at] == *version) && is_current == (version.number == other.version);
+        if is_same && makers(status, version).eq(makers(other, version)) {
             continue;
         }
         rows.push(version_row(meta, version, is_current));
-        for producer in &version.made_by {
+        for (producer, number) in makers(status, version) {
             let job = Job {
                 namespace: &meta.namespace,
                 name: &producer.name,
@@ -88,6 +112,8 @@ pub(super) fn of_dataset(meta: &ObjectMeta, status: &DatasetStatus, other: &Data
                 creator: non_empty(&producer.creator),
                 finished: Some(producer.time),
                 inputs: &producer.inputs,
+                has_failed: producer.failed,
+                record: Some((producer, number)),
             };
             let inputs = job.inputs.iter().map(Some).chain(job.inputs.is_empty().then_some(None));
             rows.extend(inputs.map(|input| lineage_row(&job, input, Some((&meta.name, version)))));
@@ -105,6 +131,8 @@ pub(super) fn of_process(meta: &ObjectMeta, status: &DataProcessStatus) -> Vec<R
         creator: meta.creator(),
         finished: status.operation.finished_time,
         inputs: if status.outputs.is_empty() { &status.inputs } else { &[] },
+        has_failed: matches!(status.operation.phase, OperationPhase::Failed | OperationPhase::Cancelled),
+        record: None,
     };
     job.inputs.iter().map(|input| lineage_row(&job, Some(input), None)).collect()
 }

@@ -273,6 +273,8 @@ pub struct DatasetStatus {
     pub scan: ScanState,
     #[serde(skip_serializing_if = "ContentsState::is_empty")]
     pub contents: ContentsState,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reported_runs: Vec<history::ReportedRun>,
     /// What the last scan left out or found unreadable; `fluvial dataset report` lists it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub report: Option<Summary>,
@@ -422,6 +424,13 @@ impl DatasetStatus {
     pub fn version_at_sources(&self) -> Option<&Version> {
         let scanned = self.scanned_root.as_deref()?;
         self.version_listed_as(scanned).or_else(|| self.version_of(scanned))
+    }
+
+    /// Whether the sources are known to have all files of an earlier version unchanged, beside newer ones.
+    #[must_use]
+    pub fn has_all_files_at_sources(&self, version: &Version) -> bool {
+        let at_sources = self.version_at_sources().map(|scanned| scanned.number);
+        version.compared_with.is_some_and(|other| other.has_all_files && Some(other.version) == at_sources)
     }
 
     /// The versions whose bytes are to be kept: tagged, in use, or rolled back to.

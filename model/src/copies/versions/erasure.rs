@@ -73,7 +73,7 @@ pub fn erase(
         }
         let (files, directories, bytes, listing) = (totals.files, totals.dirs, totals.bytes, listing_hash(&root));
         // The description may have the erased file's name, its columns or its text.
-        let old = Version { aliases: Vec::new(), known_digests: None, contents_root: None, ..old };
+        let old = Version { aliases: Vec::new(), known_digests: None, contents_root: None, compared_with: None, ..old };
         let version = Version { root, listing, files, directories, bytes, ..old };
         status.versions.insert(at, version);
     }

@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::kinds::dataset::history::{Lineage, Producer, Run, VersionId};
-use crate::kinds::{DataProcess, Dataset};
+use crate::kinds::dataset::history::{Lineage, Producer, Run, Version, VersionId};
+use crate::kinds::{DataProcess, Dataset, DatasetStatus, OperationPhase};
+
+/// The maximum number of jobs that a version records as its producers.
+const MAX_PRODUCERS: usize = 16;
 
 /// The record of a job that has started.
 #[must_use]
@@ -15,27 +18,61 @@ pub fn producer(process: &DataProcess) -> Option<Producer> {
         creator: meta.creator().unwrap_or_default().to_owned(),
         time: status.exited_time.or(status.operation.started_time)?,
         inputs: status.inputs.clone(),
+        failed: matches!(status.operation.phase, OperationPhase::Failed | OperationPhase::Cancelled),
+        ..Producer::default()
     })
 }
 
-/// The jobs of one namespace, with the versions that they read and wrote.
+/// Records that a job has written a version. The later versions must then be compared again.
+pub fn add_producer(status: &mut DatasetStatus, number: u64, producer: &Producer) {
+    for version in &mut status.versions {
+        if version.number == number && version.made_by.len() < MAX_PRODUCERS {
+            version.made_by.push(producer.clone());
+        } else if version.number > number {
+            version.inherits = None;
+        }
+    }
+}
+
+/// Jobs, with the versions that they read and wrote. Each version has its namespace here.
 #[derive(Debug, Default)]
 pub struct Graph {
-    /// The jobs, by uid.
-    runs: BTreeMap<String, Run>,
+    /// The jobs, by uid and by the user who has reported them, if one has. A client chooses the uid of its run.
+    runs: BTreeMap<(String, String), Run>,
     /// The uid and name that a renamed dataset has now, by its earlier uids.
     renamed: BTreeMap<String, (String, String)>,
 }
 
+fn in_namespace(ids: &mut [VersionId], namespace: &str) {
+    ids.iter_mut().filter(|id| id.namespace.is_empty()).for_each(|id| namespace.clone_into(&mut id.namespace));
+}
+
+fn versions_of(run: &mut Run) -> impl Iterator<Item = &mut VersionId> {
+    run.job.inputs.iter_mut().chain(&mut run.outputs).chain(&mut run.inherited_by)
+}
+
 impl Graph {
+    fn run(&mut self, job: &Producer, namespace: &str) -> &mut Run {
+        let reporter = if job.reported { job.creator.clone() } else { String::new() };
+        self.runs.entry((job.uid.clone(), reporter)).or_insert_with(|| {
+            let mut job = Producer { start_version: None, ..job.clone() };
+            in_namespace(&mut job.inputs, namespace);
+            Run { job, outputs: Vec::new(), inherited_by: Vec::new() }
+        })
+    }
+
     /// Adds the jobs that wrote the dataset's versions.
     pub fn add_dataset(&mut self, dataset: &Dataset) {
         let (meta, Some(status)) = (&dataset.metadata, &dataset.status) else { return };
         self.renamed.extend(status.earlier_uids.iter().map(|uid| (uid.clone(), (meta.uid.clone(), meta.name.clone()))));
+        let id = |version: &Version| VersionId { namespace: meta.namespace.clone(), ..dataset.version_id(version) };
         for version in &status.versions {
             for job in &version.made_by {
-                let new = || Run { job: job.clone(), outputs: Vec::new() };
-                self.runs.entry(job.uid.clone()).or_insert_with(new).outputs.push(dataset.version_id(version));
+                self.run(job, &meta.namespace).outputs.push(id(version));
+            }
+            let ancestors = version.inherited().iter().filter_map(|number| status.version_numbered(*number));
+            for job in ancestors.flat_map(|made| &made.made_by) {
+                self.run(job, &meta.namespace).inherited_by.push(id(version));
             }
         }
     }
@@ -43,45 +80,59 @@ impl Graph {
     /// Adds a job, even if it wrote no version. Call it after all datasets were added.
     pub fn add_process(&mut self, process: &DataProcess) {
         if let Some((job, status)) = producer(process).zip(process.status.as_ref()) {
-            self.runs.insert(job.uid.clone(), Run { job, outputs: status.outputs.clone() });
+            let run = self.run(&job, &process.metadata.namespace);
+            run.job.failed |= job.failed;
+            run.outputs.clone_from(&status.outputs);
+            in_namespace(&mut run.outputs, &process.metadata.namespace);
         }
     }
 
-    /// The jobs upstream and downstream of a version of the dataset with this uid. Without `version`, all its versions
-    /// count.
+    /// The jobs upstream and downstream of a version of a dataset. Without `version`, all its versions count. Only the
+    /// versions in other namespaces have a namespace in the result.
     #[must_use]
-    pub fn lineage(self, uid: &str, version: Option<u64>) -> Lineage {
+    pub fn lineage(self, dataset: &Dataset, version: Option<u64>) -> Lineage {
         let mut runs: Vec<Run> = self.runs.into_values().collect();
         runs.sort_by_key(|run| std::cmp::Reverse(run.job.time));
-        for id in runs.iter_mut().flat_map(|run| run.job.inputs.iter_mut().chain(&mut run.outputs)) {
+        for id in runs.iter_mut().flat_map(versions_of) {
             if let Some(renamed) = self.renamed.get(&id.uid) {
                 (id.uid, id.dataset) = renamed.clone();
             }
+            if id.namespace == dataset.metadata.namespace {
+                id.namespace.clear();
+            }
         }
-        let (inputs, outputs): (Side, Side) = (|run| &run.job.inputs, |run| &run.outputs);
+        let inputs: Side = |run| run.job.inputs.iter().collect();
+        let outputs: Side = |run| run.outputs.iter().chain(&run.inherited_by).collect();
+        let asked = dataset.status.as_ref().zip(version).and_then(|(status, number)| status.version_numbered(number));
         Lineage {
             version,
-            upstream: reachable(&runs, uid, version, outputs, inputs),
-            downstream: reachable(&runs, uid, version, inputs, outputs),
+            upstream: reachable(&runs, &dataset.metadata.uid, version, outputs, inputs),
+            downstream: reachable(&runs, &dataset.metadata.uid, version, inputs, outputs),
+            truncated: asked.and_then(|version| version.inherits.as_ref()).is_some_and(|it| it.truncated),
         }
     }
 }
 
-type Side = fn(&Run) -> &[VersionId];
+/// All versions that a lineage names.
+pub fn versions_in(lineage: &mut Lineage) -> impl Iterator<Item = &mut VersionId> {
+    lineage.upstream.iter_mut().chain(&mut lineage.downstream).flat_map(versions_of)
+}
+
+type Side = fn(&Run) -> Vec<&VersionId>;
 
 /// Finds jobs by a breadth-first search from a version. A job is entered through its `near` versions, and the search
 /// continues from its `far` versions.
 fn reachable(runs: &[Run], uid: &str, version: Option<u64>, near: Side, far: Side) -> Vec<Run> {
-    let mut edges: BTreeMap<(&str, u64), Vec<&Run>> = BTreeMap::new();
-    for run in runs {
-        near(run).iter().for_each(|id| edges.entry((&id.uid, id.version)).or_default().push(run));
+    let mut edges: BTreeMap<(&str, u64), Vec<usize>> = BTreeMap::new();
+    for (at, run) in runs.iter().enumerate() {
+        near(run).into_iter().for_each(|id| edges.entry((&id.uid, id.version)).or_default().push(at));
     }
     let start = edges.range((uid, version.unwrap_or(0))..=(uid, version.unwrap_or(u64::MAX)));
     let mut queue: VecDeque<_> = start.rev().map(|(key, _)| *key).collect();
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
     while let Some(key) = queue.pop_front() {
-        for run in edges.remove(&key).into_iter().flatten().filter(|run| seen.insert(&run.job.uid)) {
-            queue.extend(far(run).iter().map(|id| (id.uid.as_str(), id.version)));
+        for run in edges.remove(&key).into_iter().flatten().filter(|at| seen.insert(*at)).map(|at| &runs[at]) {
+            queue.extend(far(run).into_iter().map(|id| (id.uid.as_str(), id.version)));
             found.push(run.clone());
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::unchanged_files;
 use crate::kinds::DatasetStatus;
 use crate::kinds::dataset::annotations::{keep_versions, keep_versions_for};
 use crate::kinds::dataset::history::Version;
@@ -18,7 +19,13 @@ fn removable(status: &DatasetStatus) -> impl Iterator<Item = &Version> {
     let in_homes = status.homes.iter().filter_map(|home| status.version_of(&home.root));
     let latest = [status.current_version(), status.version_at_sources(), status.versions.last()].into_iter().flatten();
     let kept = status.kept_versions().chain(status.restore_points());
-    let needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|it| it.number).collect();
+    let mut needed: BTreeSet<u64> = kept.chain(in_homes).chain(latest).map(|it| it.number).collect();
+    if status.versions.iter().any(|version| !version.made_by.is_empty()) {
+        // The record of a job is in the version that it made.
+        let heirs = status.versions.iter().filter(|version| needed.contains(&version.number));
+        let ancestors: Vec<u64> = heirs.flat_map(|version| unchanged_files::ancestors(status, version)).collect();
+        needed.extend(ancestors);
+    }
     status.versions.iter().filter(move |version| !needed.contains(&version.number))
 }
 

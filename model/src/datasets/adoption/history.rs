@@ -100,6 +100,8 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
         in_use: false,
         known_digests: None,
         contents_root: None,
+        inherits: None,
+        compared_with: None,
         lacks_manifest: !has_manifest,
         ..described.clone()
     };

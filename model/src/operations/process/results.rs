@@ -9,9 +9,10 @@ use super::inputs::Inputs;
 use super::volumes;
 use crate::copies::versions::lineage;
 use crate::datasets::dataset_controller::{rescan, writes};
-use crate::kinds::dataprocess::VolumeMode;
-use crate::kinds::dataset::history::{Cause, VersionId};
+use crate::kinds::dataprocess::{JobVolume, VolumeMode};
+use crate::kinds::dataset::history::{Cause, Producer, VersionId};
 use crate::kinds::{DataProcess, DataProcessStatus, Dataset};
+use crate::protocol::report::ProcessPhase;
 use crate::reason::Reason;
 
 /// A mount reports writes two seconds after the last write. If it reports none for this long, the job only read from
@@ -19,8 +20,6 @@ use crate::reason::Reason;
 const WRITE_REPORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(8);
 /// How long the scan of a job's output may keep failing before the job fails.
 const SCAN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
-/// The maximum number of jobs that a version records as its producers.
-const MAX_PRODUCERS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Results {
@@ -91,7 +90,8 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
     if results.waits_for.is_none() {
         status.outputs = outputs.into_iter().collect();
         status.inputs = volumes::read(&status.volumes, &status.outputs);
-        record(inputs.operation, status, &mut datasets);
+        let has_failed = results.failure.is_some() || inputs.report.is_some_and(|it| it.phase != ProcessPhase::Done);
+        record(inputs.operation, status, has_failed, &mut datasets);
     }
     Results { datasets: datasets.into_values().collect(), ..results }
 }
@@ -120,14 +120,17 @@ fn unreadable_input(inputs: &Inputs<'_>) -> Option<(Reason, String)> {
 }
 
 /// Records the job as a producer of the versions that it wrote.
-fn record(process: &DataProcess, status: &DataProcessStatus, datasets: &mut BTreeMap<String, Dataset>) {
-    let producer = lineage::producer(&DataProcess { status: Some(status.clone()), ..process.clone() });
+fn record(process: &DataProcess, status: &DataProcessStatus, failed: bool, datasets: &mut BTreeMap<String, Dataset>) {
+    let Some(producer) = lineage::producer(&DataProcess { status: Some(status.clone()), ..process.clone() }) else {
+        return;
+    };
     for output in &status.outputs {
-        let known = datasets.get_mut(&output.dataset).and_then(|dataset| dataset.status.as_mut());
-        if let Some(version) = known.and_then(|it| it.versions.iter_mut().find(|it| it.number == output.version)) {
-            version.cause = Cause::Job;
-            version.made_by.extend(producer.clone());
-            version.made_by.truncate(MAX_PRODUCERS);
-        }
+        let Some(known) = datasets.get_mut(&output.dataset).and_then(|dataset| dataset.status.as_mut()) else {
+            continue;
+        };
+        let is_written = |volume: &&JobVolume| volume.mode == VolumeMode::Writable && volume.start.uid == output.uid;
+        let start_version = status.volumes.iter().find(is_written).map(|volume| volume.start.version);
+        lineage::add_producer(known, output.version, &Producer { start_version, failed, ..producer.clone() });
+        known.versions.iter_mut().filter(|it| it.number == output.version).for_each(|it| it.cause = Cause::Job);
     }
 }

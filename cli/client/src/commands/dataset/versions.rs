@@ -276,13 +276,19 @@ fn kept_space(by_storage: &Value) -> String {
 
 fn lineage_text(name: &str, lineage: &Lineage) -> String {
     let subject = lineage.version.map_or_else(|| name.to_owned(), |number| format!("{name}@{number}"));
-    let list =
-        |versions: &[VersionId]| or_dash(versions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "));
-    let row = |Run { job, outputs }: &Run| {
+    let shown = |id: &VersionId| format!("{id}{}", if id.deleted { " (deleted)" } else { "" });
+    let row = |Run { job, outputs, inherited_by }: &Run| {
+        let marks = [(job.failed, " (failed)"), (job.reported, " (reported)")];
+        let marks: String = marks.iter().filter_map(|(applies, mark)| applies.then_some(*mark)).collect();
+        let inputs: Vec<String> = job.inputs.iter().map(shown).chain(job.other_inputs.iter().cloned()).collect();
+        let written = |id: &VersionId| match inherited_by.iter().rfind(|later| later.uid == id.uid) {
+            Some(later) => format!("{} (still in @{})", shown(id), later.version),
+            None => shown(id),
+        };
         vec![
-            job.name.clone(),
-            list(&job.inputs),
-            list(outputs),
+            output::plain(&job.name) + &marks,
+            or_dash(output::plain(&inputs.join(", "))),
+            or_dash(outputs.iter().map(written).collect::<Vec<_>>().join(", ")),
             or_dash(output::plain(&job.creator)),
             format!("{:.0}", job.time),
         ]
@@ -294,5 +300,6 @@ fn lineage_text(name: &str, lineage: &Lineage) -> String {
             format!("{title} {subject}:\n{}", output::full_table(&headings, runs.iter().map(row).collect(), &[]))
         }
     };
-    format!("{}\n{}", section("What made", &lineage.upstream), section("What was made from", &lineage.downstream))
+    let note = if lineage.truncated { "older jobs have also written files of it; their record is gone\n" } else { "" };
+    format!("{}{note}\n{}", section("What made", &lineage.upstream), section("What was made from", &lineage.downstream))
 }

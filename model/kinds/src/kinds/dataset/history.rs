@@ -69,6 +69,32 @@ pub struct Version {
     /// The jobs that wrote the version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub made_by: Vec<Producer>,
+    /// The earlier versions whose jobs wrote files that this one still has. Absent until the files have been compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherits: Option<Inheritance>,
+    /// For a tagged version: the last version at the sources with which its files were compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compared_with: Option<Comparison>,
+}
+
+/// The earlier versions whose makers a version inherits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Inheritance {
+    /// Their numbers, in ascending order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<u64>,
+    /// Older ones have been dropped, because there were too many.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+}
+
+/// Whether another version has all files of a version unchanged.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Comparison {
+    pub version: u64,
+    pub has_all_files: bool,
 }
 
 /// A time between two periods in which a version was current.
@@ -171,6 +197,12 @@ impl Version {
         KnownDigests::choose(&self.root, self.digested, self.files, self.known_digests.as_ref())
     }
 
+    /// The numbers of the earlier versions whose makers this one inherits.
+    #[must_use]
+    pub fn inherited(&self) -> &[u64] {
+        self.inherits.as_ref().map_or(&[], |inheritance| &inheritance.versions)
+    }
+
     /// The version's root, followed by its aliases.
     pub fn roots(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&self.root).chain(&self.aliases).map(String::as_str)
@@ -223,9 +255,9 @@ impl Cause {
     }
 }
 
-/// A DataProcess that wrote a version. This record stays after the DataProcess is deleted.
+/// A DataProcess or a reported run that wrote a version. This record stays after the DataProcess is deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Producer {
     pub name: String,
     pub uid: String,
@@ -235,6 +267,27 @@ pub struct Producer {
     #[schemars(with = "crate::schema::Time")]
     pub time: Timestamp,
     pub inputs: Vec<VersionId>,
+    /// The places that a reported run has read, and that belong to no dataset.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_inputs: Vec<String>,
+    /// The version that the output had when the job began. The job has written what has changed since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_version: Option<u64>,
+    /// The job has failed or was cancelled.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failed: bool,
+    /// A client has reported the run, and Fluvial has not seen it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reported: bool,
+}
+
+/// A reported run whose output has not been scanned yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ReportedRun {
+    pub run: Producer,
+    /// The value that `listedChanges` has once a scan covers the run's output.
+    pub awaited_scan: u64,
 }
 
 /// A version of a dataset.
@@ -249,6 +302,10 @@ pub struct VersionId {
     pub uid: String,
     pub version: u64,
     pub root: String,
+    /// The dataset has been deleted, whatever has its name now. Only the API route `lineage` sets this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub deleted: bool,
 }
 
 impl std::fmt::Display for VersionId {
@@ -319,6 +376,9 @@ pub struct Run {
     #[serde(flatten)]
     pub job: Producer,
     pub outputs: Vec<VersionId>,
+    /// The later versions that still have files which the job wrote.
+    #[serde(default, rename = "inheritedBy", skip_serializing_if = "Vec::is_empty")]
+    pub inherited_by: Vec<VersionId>,
 }
 
 /// The response of the API route `lineage`. The jobs closest to the version come first.
@@ -328,6 +388,9 @@ pub struct Lineage {
     pub version: Option<u64>,
     pub upstream: Vec<Run>,
     pub downstream: Vec<Run>,
+    /// The version has files of more jobs than it records, so the oldest are missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
 }
 
 /// A rollback, which keeps a version current regardless of what the sources contain.

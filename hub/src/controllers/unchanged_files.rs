@@ -1,0 +1,79 @@
+//! ⑧ Compares the manifests of a dataset's versions whenever a decision about their shared files is due.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use fluvial_model::copies::versions::unchanged_files;
+use fluvial_model::kinds::Dataset;
+use fluvial_model::resource::Resource as _;
+use fluvial_model::store::KeyValue;
+use fluvial_raft::Consistency;
+
+use super::store::update;
+use crate::objects::visit_all;
+use crate::status::ApiError;
+use crate::views::ViewsState;
+
+/// The pause after an error, and between two looks at who leads.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs whenever this hub leads. Never returns.
+pub(super) async fn run(state: ViewsState) {
+    loop {
+        if is_leader(&state)
+            && let Err(error) = Box::pin(follow(&state)).await
+        {
+            tracing::debug!(%error, "the comparison of versions begins again");
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn is_leader(state: &ViewsState) -> bool {
+    state.objects.store.leadership().borrow().is_self
+}
+
+/// Handles all datasets, and then each one that changes, until another hub leads.
+async fn follow(state: &ViewsState) -> Result<(), ApiError> {
+    let store = &*state.objects.store;
+    let prefix = Dataset::INFO.prefix();
+    let mut due = BTreeSet::new();
+    let listed = visit_all(store, &prefix, Consistency::Stale, |page| {
+        due.extend(page.iter().filter_map(|it| if_due(state, it)))
+    });
+    let mut watch = store.watch(&prefix, listed.await?).await?;
+    while is_leader(state) {
+        for (namespace, name) in std::mem::take(&mut due) {
+            Box::pin(compare(state, &namespace, &name)).await?;
+        }
+        due.extend(watch.next().await?.iter().filter_map(|event| if_due(state, event.value.as_ref()?)));
+    }
+    Ok(())
+}
+
+/// A dataset's namespace and name, if it needs a comparison. Most datasets have neither jobs nor tags, and are not
+/// decoded.
+fn if_due(state: &ViewsState, stored: &KeyValue) -> Option<(String, String)> {
+    str::from_utf8(&stored.value).ok().filter(|text| text.contains("\"madeBy\"") || text.contains("\"tags\""))?;
+    let Dataset { metadata, status, .. } = state.objects.decode::<Dataset>(stored).ok()?.object;
+    unchanged_files::is_due(&status?).then_some((metadata.namespace, metadata.name))
+}
+
+async fn compare(state: &ViewsState, namespace: &str, name: &str) -> Result<(), ApiError> {
+    let found = state.objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    let Some(Dataset { metadata, status: Some(mut status), .. }) = found.map(|stored| stored.object) else {
+        return Ok(());
+    };
+    let get = state.blocks.getter();
+    let compared = fluvial_runtime::spawn_blocking(move || {
+        unchanged_files::compare(&mut status, &get);
+        Box::new(status)
+    });
+    let Ok(compared) = compared.await else { return Ok(()) };
+    // If the dataset has changed meanwhile, the watch brings it up again.
+    let apply = |dataset: &mut Dataset| {
+        dataset.metadata.uid == metadata.uid
+            && unchanged_files::apply(dataset.status.get_or_insert_default(), &compared)
+    };
+    update(state, (namespace, name), apply).await.map(drop)
+}
