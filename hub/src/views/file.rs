@@ -12,7 +12,7 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
 use fluvial_hub_core::access::Caller;
-use fluvial_model::kinds::{Cluster, Dataset};
+use fluvial_model::kinds::{Cluster, Dataset, DatasetStatus};
 use fluvial_model::manifest::{Digest, File, Item, RelativePath, Root, links};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::reads::http::{Answer, etag};
@@ -219,6 +219,12 @@ async fn body(
             file.digest.into_iter().for_each(|digest| state.wrong_files.forget(digest));
             return Err(mismatch);
         }
+        Err(ApiError::SourceChanged { .. }) if is_replaced(dataset, root, &reading.sources) => {
+            let gone = reads::no_copy_left(dataset, &root.to_string());
+            return Err(ApiError::VersionGone {
+                message: format!("file \"{}\" has changed, and {gone}", path.as_str()),
+            });
+        }
         first => first?,
     };
     let rest = futures::stream::try_unfold(reading, |mut reading| async move {
@@ -229,6 +235,12 @@ async fn body(
     });
     let rest = rest.inspect_err(|error| tracing::warn!(%error, "a file download was interrupted"));
     Ok(Body::from_stream(futures::stream::iter([Ok(first)]).chain(rest)))
+}
+
+/// Whether a version is read from the dataset's own sources alone, although they have a later one.
+fn is_replaced(dataset: &Dataset, root: Root, sources: &[Source]) -> bool {
+    let is_earlier = |status: &DatasetStatus| status.version_of(&root.to_string()) != status.version_at_sources();
+    sources.iter().all(|source| source.root.is_none()) && dataset.status.as_ref().is_some_and(is_earlier)
 }
 
 fn names<'a>(sources: impl Iterator<Item = &'a Source>) -> String {

@@ -142,12 +142,21 @@ pub(crate) fn version_gone(dataset: &Dataset, version: &Version) -> String {
             version.number, dataset.metadata.name
         );
     }
+    if dataset.status.as_ref().is_some_and(|status| status.has_all_files_at_sources(version)) {
+        let name = &dataset.metadata.name;
+        return format!(
+            "no copy of version {}{tag} of dataset \"{name}\" exists, but its files are unchanged at the source: \
+             `fluvial sync {name} --to STORAGE` keeps them",
+            version.number
+        );
+    }
     gone(dataset, &format!("{}{tag}", version.number))
 }
 
 fn gone(dataset: &Dataset, version: &str) -> String {
     format!(
-        "no copy of version {version} of dataset \"{}\" is left: its files can be listed, but only a backup can bring them back",
+        "no copy of version {version} of dataset \"{}\" is left: the source has only those of its files that are \
+         unchanged, and only a backup can bring back the others",
         dataset.metadata.name
     )
 }
@@ -201,6 +210,17 @@ pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>
         sources.splice(..0, version.cached_in.iter().map(cache));
     }
     sources
+}
+
+/// Like [`sources_or_caches`], for reads of single files. If no place has the whole version, the sources still have those
+/// of its files whose size and time are unchanged, which each read checks.
+#[must_use]
+pub fn sources_of_files(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
+    let whole = sources_or_caches(dataset, storages, root);
+    let Some(status) = dataset.status.as_ref().filter(|_| whole.is_empty()) else { return whole };
+    // Once a file was found rewritten with the same size and time, these say nothing about the earlier versions.
+    let is_recognisable = status.version_of(&root.to_string()).is_some_and(|it| it.rewrites == status.rewrites);
+    if is_recognisable { route::own_sources(dataset, storages).into_iter().collect() } else { whole }
 }
 
 /// Whether a snapshot is of this dataset, and not of a deleted one that had its name.

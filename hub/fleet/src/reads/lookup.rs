@@ -80,11 +80,11 @@ pub(super) async fn caches_of(
     Ok(caches)
 }
 
-/// The sources that hold a version or, failing those, its complete caches.
+/// The sources that hold a version or, failing those, its complete caches or its unchanged files.
 pub async fn sources(objects: &Objects, dataset: &Dataset, root: Root) -> Result<Vec<Source>, ApiError> {
     let storages = objects.list::<Storage>(Consistency::Stale).await?;
     let storages = storages.into_iter().map(|stored| (stored.object.metadata.name.clone(), stored.object)).collect();
-    Ok(reads::sources_or_caches(dataset, &storages, root))
+    Ok(reads::sources_of_files(dataset, &storages, root))
 }
 
 /// The values of the hub's Secrets that the endpoints refer to.

@@ -61,6 +61,10 @@ pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
             version.cached_in.join(", "),
             argument(dataset, version)
         )),
+        _ if status.has_all_files_at_sources(version) => Keeping::NotKept(format!(
+            "{NO_COPY}: run `fluvial sync {} --to STORAGE` while its files are unchanged at the source",
+            dataset.metadata.name
+        )),
         _ => Keeping::NotKept(format!("{NO_COPY}, and the source has changed since: only a backup can bring it back")),
     })
 }

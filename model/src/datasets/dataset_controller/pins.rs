@@ -1,7 +1,7 @@
 //! ③ The versions that mounts, Placements and jobs pin, and where each cluster reads them.
 //!
-//! Invariants: a reference to a version is resolved only once; a new pin needs a copy of the version, but an existing
-//! pin stays when the last copy is removed, because cached and unchanged files can still be read.
+//! Invariants: a reference to a version is resolved only once; a new pin needs a place with all files of the
+//! version, but an existing pin stays when the last one is gone, because cached and unchanged files can still be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,6 +186,7 @@ impl<'a> Resolver<'a> {
             matches!(followed, Some(Ok(followed)) if followed.number == version.number)
         };
         let is_cached = self.routes.is_fully_cached(version, cluster) && (version.in_use || is_served());
+        let is_at_sources = holders.is_empty() && self.plan.status.has_all_files_at_sources(version);
         let (route, fallbacks) = match self.routes.find(cluster, &version.root, &holders, holder.as_ref()) {
             Ok(route) => {
                 let fallbacks = route.source.as_ref().zip(clusters.get(cluster)).map(|(holder, cluster)| {
@@ -193,7 +194,7 @@ impl<'a> Resolver<'a> {
                 });
                 (route, fallbacks.unwrap_or_default())
             }
-            Err(_) if is_existing || is_cached => (self.unchanged_files(version, cluster), Vec::new()),
+            Err(_) if is_existing || is_cached || is_at_sources => (self.unchanged_files(version, cluster), Vec::new()),
             Err(_) if holders.is_empty() && !self.routes.is_cached_anywhere(version) => {
                 return Err(no_version(Reason::VersionGone, &reads::version_gone(dataset, version)));
             }
