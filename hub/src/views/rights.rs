@@ -11,7 +11,7 @@ use fluvial_model::kinds::{DATA_GROUP, FLUVIAL_GROUP};
 use fluvial_model::names::printable;
 
 use crate::access::Verb;
-use crate::api::allowed;
+use crate::api::{QUERY_RESOURCE, allowed};
 use crate::path::segments;
 use crate::status::ApiError;
 
@@ -116,6 +116,8 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
             Some((Verb::Delete, of_fleet("accessgrants", name)))
         }
+        // The route finds datasets as a query does, and checks the right to change each output.
+        (&Method::POST, ["api", "v1", "lineage"]) => Some((Verb::Query, QUERY_RESOURCE)),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "clusters", name, "health"]) => {
             Some((Verb::Get, of_fleet("clusters", name)))

@@ -5,6 +5,7 @@ mod keeping;
 pub mod lineage;
 pub mod openlineage;
 mod record;
+pub mod reported;
 pub mod requests;
 pub(crate) mod restore_points;
 pub mod retention;

@@ -84,6 +84,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     folders::reconcile(inputs.dataset, &mut next.status);
     watches::read_queues(inputs, &mut next, |sources| scanners::in_order(inputs, sources).ok()?.into_iter().next());
     scan::plan(inputs, &mut next);
+    versions::reported::record_scanned(&mut next.status);
     homes::reconcile(&mut next.status, inputs.storages, inputs.now);
     availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
     ownership::plan(inputs, &mut next);

@@ -28,6 +28,8 @@ pub enum Refusal {
     TagTaken { tag: String, number: u64 },
     #[error("it has {MAX_TAGS} tags, which is the limit: remove some with `fluvial dataset untag`")]
     TooManyTags,
+    #[error("{0}")]
+    Busy(String),
     #[error(
         "only a cache has version {number}, and only the tag \"{tag}\" keeps it there: sync it to a Storage, give it another \
          tag, or give it up with --allow-loss"

@@ -147,7 +147,7 @@ fn scan_due_for_change(status: &DatasetStatus) -> Option<Timestamp> {
 
 /// Like [`record_change`], but the scan does not wait for the usual pause between scans. Returns the value that
 /// `listed_changes` will have once a scan covers the change.
-pub(crate) fn request_soon(status: &mut DatasetStatus) -> u64 {
+pub fn request_soon(status: &mut DatasetStatus) -> u64 {
     record_change(status);
     if !status.scan.is_running() {
         status.scan.request();

@@ -1,0 +1,91 @@
+//! The reported runs that have not ended yet. They are in the store, because the next event may reach another hub.
+//!
+//! Invariant: a user has a bounded number of them. Many runs never report their end, so the oldest make room.
+
+use fluvial_model::copies::versions::reported::{Event, Run};
+use fluvial_model::manifest::short_hash;
+use fluvial_model::store::{Op, Revision, Txn, TxnOutcome};
+use fluvial_raft::Consistency;
+use jiff::Timestamp;
+
+use crate::objects::{Objects, visit_all};
+use crate::status::ApiError;
+
+const PREFIX: &str = "/lineage/runs/";
+/// The limits on the open runs of one user: their number and their total size.
+const MAX_RUNS: usize = 1000;
+const MAX_BYTES: usize = 4 << 20;
+const MAX_RUN_BYTES: usize = 256 << 10;
+const ATTEMPTS: usize = 5;
+
+/// Where one run of one user is stored.
+pub(super) struct Key {
+    of_user: String,
+    key: String,
+}
+
+impl Key {
+    pub fn new(user: &str, run: &str) -> Self {
+        let of_user = format!("{PREFIX}{}/", short_hash(user, 32));
+        Self { key: format!("{of_user}{}", short_hash(run, 32)), of_user }
+    }
+
+    /// The run, and its revision if it is stored.
+    pub async fn get(&self, objects: &Objects) -> Result<(Run, Option<Revision>), ApiError> {
+        let stored = objects.store.get(&self.key, Consistency::Linearizable).await?;
+        let run = stored.as_ref().and_then(|stored| serde_json::from_slice(&stored.value).ok());
+        Ok((run.unwrap_or_default(), stored.map(|stored| stored.mod_revision)))
+    }
+
+    pub async fn add(&self, objects: &Objects, event: &Event, now: Timestamp) -> Result<(), ApiError> {
+        for _ in 0..ATTEMPTS {
+            let (before, revision) = self.get(objects).await?;
+            let mut run = before.clone();
+            event.add_to(&mut run, now).map_err(ApiError::BadRequest)?;
+            if run == before {
+                return Ok(());
+            }
+            let value = serde_json::json!(run).to_string().into_bytes();
+            if value.len() > MAX_RUN_BYTES {
+                return Err(ApiError::TooLarge { limit: MAX_RUN_BYTES });
+            }
+            let mut txn = match revision {
+                Some(revision) => Txn::replace(&self.key, revision, value),
+                None => Txn::create(&self.key, value),
+            };
+            txn.ops.extend(self.excess(objects).await?);
+            if let TxnOutcome::Committed { .. } = objects.store.txn(txn).await? {
+                return Ok(());
+            }
+        }
+        let message = "other events of the run are being recorded: try again".to_owned();
+        Err(ApiError::Unavailable { message, retry_after_seconds: 1 })
+    }
+
+    /// The deletions that bring the user's other runs within the limits.
+    async fn excess(&self, objects: &Objects) -> Result<Vec<Op>, ApiError> {
+        let mut others = Vec::new();
+        visit_all(&*objects.store, &self.of_user, Consistency::Stale, |page| {
+            others.extend(
+                page.into_iter().filter(|it| it.key != self.key).map(|it| (it.mod_revision, it.value.len(), it.key)),
+            );
+        })
+        .await?;
+        others.sort();
+        let mut bytes = 0;
+        let beyond = others.into_iter().rev().enumerate().filter(|(newer, (_, size, _))| {
+            bytes += size;
+            newer + 1 >= MAX_RUNS || bytes > MAX_BYTES
+        });
+        // A transaction of etcd has at most 128 operations.
+        Ok(beyond.take(100).map(|(_, (.., key))| Op::Delete { key }).collect())
+    }
+
+    pub async fn remove(&self, objects: &Objects, revision: Option<Revision>) -> Result<(), ApiError> {
+        if let Some(revision) = revision {
+            // After a conflict the run stays until newer ones push it out.
+            objects.store.txn(Txn::delete(&self.key, revision)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,257 @@
+//! ①⑧ Runs that clients report as OpenLineage events: what their events add up to, which locations they name, and which
+//! version each output becomes.
+//!
+//! Invariant: a run is recorded at most once in each dataset, however often its last event arrives.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::lineage::add_producer;
+use crate::backends;
+use crate::kinds::DatasetStatus;
+use crate::kinds::dataset::history::{Producer, ReportedRun, Version};
+use crate::uri::redacted;
+
+/// The most inputs of a run, and the most outputs.
+pub const MAX_PLACES: usize = 1000;
+/// The most inputs that the record of a run names, among the datasets and among the other places.
+pub const MAX_INPUTS: usize = 64;
+/// The most runs that wait for the scan of one dataset.
+const MAX_WAITING: usize = 32;
+const MAX_NAME_BYTES: usize = 256;
+const MAX_LOCATION_BYTES: usize = 1024;
+
+/// The fields of an event that Fluvial uses. Events about a job or a dataset alone have no run.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Event {
+    #[serde(default)]
+    event_type: Option<String>,
+    event_time: String,
+    run: Option<EventRun>,
+    job: Option<EventJob>,
+    inputs: Option<Vec<EventDataset>>,
+    outputs: Option<Vec<EventDataset>>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct EventRun {
+    run_id: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct EventJob {
+    name: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct EventDataset {
+    namespace: String,
+    name: String,
+    #[serde(default)]
+    facets: Value,
+}
+
+/// What a run has read or written.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Place {
+    /// A dataset that is named as `fluvial://NAMESPACE`, perhaps with a version.
+    Dataset { namespace: String, name: String, version: Option<String> },
+    /// A URI, without a login or a query.
+    Location(String),
+}
+
+fn cut(text: &str, limit: usize) -> String {
+    text[..text.floor_char_boundary(limit)].to_owned()
+}
+
+impl EventDataset {
+    fn place(&self) -> Place {
+        let name = self.name.trim_matches('/');
+        if let Some(namespace) = self.namespace.strip_prefix("fluvial://") {
+            let version = &self.facets["version"]["datasetVersion"];
+            let version = version.as_str().map(str::to_owned).or_else(|| Some(version.as_u64()?.to_string()));
+            return Place::Dataset {
+                namespace: cut(namespace.trim_end_matches('/'), MAX_NAME_BYTES),
+                name: cut(name.split('/').next().unwrap_or(name), MAX_NAME_BYTES),
+                version: version.map(|text| cut(&text, MAX_NAME_BYTES)),
+            };
+        }
+        // The namespace of a file is `file`, or `file://HOST`.
+        let is_file = self.namespace == "file" || self.namespace.starts_with("file:");
+        let base = if is_file { "file://" } else { self.namespace.trim_end_matches('/') };
+        Place::Location(cut(&redacted(&format!("{base}/{name}")), MAX_LOCATION_BYTES))
+    }
+}
+
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Dataset { namespace, name, .. } => write!(f, "fluvial://{namespace}/{name}"),
+            Self::Location(uri) => f.write_str(uri),
+        }
+    }
+}
+
+/// The URIs of the sources and copies that would contain a location, in each spelling of its scheme.
+#[must_use]
+pub fn containing_uris(location: &str) -> Vec<String> {
+    let Some((scheme, rest)) = location.split_once("://") else { return Vec::new() };
+    // Hadoop has further names for these stores.
+    let scheme = match scheme {
+        "s3n" => "s3",
+        "gcs" => "gs",
+        scheme => scheme,
+    };
+    let Some(backend) = backends::find(scheme) else { return Vec::new() };
+    let prefixes = rest.match_indices('/').map(|(at, _)| &rest[..at]).chain([rest]).filter(|it| !it.is_empty());
+    let schemes = || backend.aliases.iter().chain([&backend.scheme]);
+    prefixes.flat_map(|prefix| schemes().map(move |scheme| format!("{scheme}://{prefix}"))).collect()
+}
+
+/// What the events of one run have said so far. Each event may name only some of the inputs and outputs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Run {
+    /// The time of the first event.
+    pub started: Option<Timestamp>,
+    pub inputs: BTreeSet<Place>,
+    pub outputs: BTreeSet<Place>,
+}
+
+impl Event {
+    #[must_use]
+    pub fn run_id(&self) -> Option<&str> {
+        self.run.as_ref().map(|run| run.run_id.as_str())
+    }
+
+    /// Whether the run has failed, if this event ends it.
+    #[must_use]
+    pub fn has_failed(&self) -> Option<bool> {
+        match self.event_type.as_deref()?.to_ascii_uppercase().as_str() {
+            "COMPLETE" => Some(false),
+            "FAIL" | "ABORT" => Some(true),
+            _ => None,
+        }
+    }
+
+    /// The event's time. One without a zone or in the future cannot be trusted, and counts as `now`.
+    fn time(&self, now: Timestamp) -> Timestamp {
+        self.event_time.parse().map_or(now, |time: Timestamp| time.min(now))
+    }
+
+    /// Adds the event to its run. Returns a message if the run then names too many places.
+    pub fn add_to(&self, run: &mut Run, now: Timestamp) -> Result<(), String> {
+        run.started.get_or_insert(self.time(now));
+        for (known, named, what) in
+            [(&mut run.inputs, &self.inputs, "inputs"), (&mut run.outputs, &self.outputs, "outputs")]
+        {
+            known.extend(named.iter().flatten().map(EventDataset::place));
+            // A later event may tell the version of a dataset that an earlier one has only named.
+            let versioned = known.iter().filter(|place| matches!(place, Place::Dataset { version: Some(_), .. }));
+            let versioned: BTreeSet<String> = versioned.map(Place::to_string).collect();
+            known.retain(|it| {
+                !matches!(it, Place::Dataset { version: None, .. }) || !versioned.contains(&it.to_string())
+            });
+            if known.len() > MAX_PLACES {
+                return Err(format!("the run has {} {what}; at most {MAX_PLACES} are allowed", known.len()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The record of the run that this event ends, without its inputs.
+    #[must_use]
+    pub fn producer(&self, user: &str, now: Timestamp) -> Producer {
+        Producer {
+            name: cut(self.job.as_ref().map_or("", |job| &job.name), MAX_NAME_BYTES),
+            uid: cut(self.run_id().unwrap_or_default(), MAX_NAME_BYTES),
+            creator: user.to_owned(),
+            time: self.time(now),
+            failed: self.has_failed() == Some(true),
+            reported: true,
+            ..Producer::default()
+        }
+    }
+}
+
+/// The version that a run which began at `time` has found in a dataset, if the history has it.
+#[must_use]
+pub fn version_at(status: &DatasetStatus, time: Timestamp) -> Option<&Version> {
+    status.resolve_listing(&time.to_string(), time).ok()
+}
+
+/// Records that a run has written a dataset: the version `number` or, without it, what the scan finds that
+/// `request_scan` asks for. Returns a message if too many runs are waiting for a scan.
+pub fn record(
+    status: &mut DatasetStatus,
+    run: &Producer,
+    number: Option<u64>,
+    request_scan: fn(&mut DatasetStatus) -> u64,
+) -> Result<(), String> {
+    let is_same = |other: &Producer| other.reported && other.uid == run.uid && other.creator == run.creator;
+    let named = status.versions.iter().filter(|version| number.is_none_or(|number| number == version.number));
+    if named.flat_map(|it| &it.made_by).chain(status.reported_runs.iter().map(|it| &it.run)).any(is_same) {
+        return Ok(());
+    }
+    match number {
+        Some(number) => add_producer(status, number, run),
+        None if status.reported_runs.len() >= MAX_WAITING => {
+            return Err(format!("{MAX_WAITING} reported runs are waiting until its sources are listed"));
+        }
+        None => {
+            let awaited_scan = request_scan(status);
+            status.reported_runs.push(ReportedRun { run: run.clone(), awaited_scan });
+        }
+    }
+    Ok(())
+}
+
+/// Records the waiting runs whose output has been scanned. A failed run that has changed nothing has made no version.
+pub fn record_scanned(status: &mut DatasetStatus) {
+    let Some(number) = status.version_at_sources().map(|version| version.number) else { return };
+    let listed = status.scan.listed_changes;
+    for ReportedRun { run, .. } in Vec::from_iter(status.reported_runs.extract_if(.., |it| it.awaited_scan <= listed)) {
+        if !run.failed || run.start_version != Some(number) {
+            add_producer(status, number, &run);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn event(outputs: &Value) -> Event {
+        serde_json::from_value(json!({ "eventTime": "2026-01-01T00:00:00Z", "outputs": outputs })).unwrap()
+    }
+
+    #[test]
+    fn the_events_of_a_run_add_up_to_places_without_secrets() {
+        let mut run = Run::default();
+        for outputs in [
+            json!([{ "namespace": "fluvial://team", "name": "model" }, { "namespace": "file", "name": "/data/a/" }]),
+            json!([{ "namespace": "fluvial://team", "name": "model", "facets": { "version": { "datasetVersion": "3" } } }]),
+            json!([{ "namespace": "postgres://ann:hunter2@db:5432", "name": "shop.orders" }]),
+        ] {
+            event(&outputs).add_to(&mut run, Timestamp::MAX).unwrap();
+        }
+        let places = Vec::from_iter(run.outputs.iter().map(Place::to_string));
+        assert_eq!(places, ["fluvial://team/model", "file:///data/a", "postgres://…@db:5432/shop.orders"]);
+    }
+
+    #[test]
+    fn a_location_lies_in_each_directory_above_it_under_any_name_of_its_store() {
+        let uris = containing_uris("s3n://lake/trips/day=1");
+        assert!(
+            ["s3://lake", "s3a://lake/trips", "s3://lake/trips/day=1"].iter().all(|it| uris.contains(&(*it).into()))
+        );
+        assert!(!uris.contains(&"s3://lake/trip".into()) && containing_uris("postgres://db/orders").is_empty());
+    }
+}
