@@ -21,6 +21,7 @@
 //! | `GET …/lostsources?cluster=&cloud=&to=&after=`, also in a namespace | the datasets with a source there ([`cutover_plan`]) |
 //! | `POST`, `GET …/namespaces/NS/datasets/NAME/scan` | the scan before a tag or a diff, and its end ([`scan`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/lineage?version=` | the jobs before and after a version ([`lineage`]) |
+//! | `GET /apis/fluvial.io/v1alpha1/search?text=&namespace=&limit=&only=&allVersions=` | datasets and files ([`search`]) |
 //! | `POST /api/v1/lineage` | an OpenLineage event is recorded ([`openlineage`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/tree?path=&root=&limit=&after=&stat=` | a directory or entry of a version ([`tree`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/diff?from=&to=` | what differs between versions ([`tree`]) |
@@ -70,6 +71,7 @@ mod report;
 mod rights;
 mod rule_plan;
 mod scan;
+mod search;
 mod snapshot;
 mod source;
 mod state;
@@ -99,6 +101,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
     vec![
         ("/metrics", get(boxed(metrics::scrape))),
         ("/api/v1/lineage", post(boxed(openlineage::accept))),
+        ("/apis/fluvial.io/v1alpha1/search", get(boxed(search::find))),
         ("/apis/fluvial.io/v1alpha1/tokens", post(boxed(tokens::create))),
         ("/apis/fluvial.io/v1alpha1/hubs", get(boxed(hubs::list))),
         ("/apis/fluvial.io/v1alpha1/hubs/{id}", delete(boxed(hubs::leave))),

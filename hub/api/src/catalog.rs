@@ -28,7 +28,8 @@ use fluvial_base::text::plain;
 use fluvial_hub_sql::dialect::{Context, Rules, Translation, translate};
 use fluvial_hub_sql::query::{RESULTS, ValueMemory};
 use fluvial_kinds::catalog::{Column, TABLES, Table};
-use fluvial_runtime::Turns;
+use fluvial_kinds::search::{Request, Results};
+use fluvial_runtime::{Turn, Turns};
 use jiff::Timestamp;
 use rusqlite::Statement;
 use rusqlite::types::ValueRef;
@@ -230,6 +231,32 @@ impl QueryEngine {
         self.run(|| Ok(translation), row_filter, cancelled, |statement, _| read(statement)).await
     }
 
+    /// Finds the datasets and files that `user` sees, by words or by a digest.
+    pub async fn search(&self, request: Request, user: &str, row_filter: RowFilter) -> Result<Results, QueryError> {
+        let turn = self.turn(user).await?;
+        let Some(index) = self.files.clone() else { return Ok(Results::default()) };
+        let time = self.limits.time;
+        let deadline = Deadline::after(time, Arc::default(), Arc::clone(&self.source));
+        let task = fluvial_runtime::spawn_blocking(move || {
+            let _turn = turn;
+            let access = files::FileAccess::new(index, row_filter, Arc::new(deadline.clone().into()));
+            files::search(&access, &request).map_err(|failure| match failure {
+                Failure::Query(error) => error,
+                Failure::Sql(_) if deadline.has_passed() => {
+                    QueryError::Limit { limit: format!("the search ran for {time:?}") }
+                }
+                Failure::Sql(error) => QueryError::Sql { message: error.to_string() },
+            })
+        });
+        task.await.map_err(|_| QueryError::Ended)?
+    }
+
+    async fn turn(&self, user: &str) -> Result<Turn, QueryError> {
+        let waited = self.limits.wait();
+        let turn = tokio::time::timeout(waited, self.connections.take(user)).await;
+        turn.map_err(|_| QueryError::Busy { running: self.limits.connections - self.connections.free(), waited })
+    }
+
     fn translator(&self, sql: &str, rules: Rules) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
         let (sql, user) = (sql.to_owned(), self.memory.user().to_owned());
         move || {
@@ -248,10 +275,7 @@ impl QueryEngine {
         cancelled: Arc<AtomicBool>,
         read: impl FnOnce(&mut Statement<'_>, &Translation) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
-        let waited = self.limits.wait();
-        let turn = tokio::time::timeout(waited, self.connections.take(self.memory.user())).await;
-        let turn =
-            turn.map_err(|_| QueryError::Busy { running: self.limits.connections - self.connections.free(), waited })?;
+        let turn = self.turn(self.memory.user()).await?;
         let (source, limits, idle, row_filter) =
             (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), row_filter.clone());
         let (files, outages, memory) = (self.files.clone(), Arc::clone(&self.outages), self.memory.clone());

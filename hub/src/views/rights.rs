@@ -116,6 +116,7 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
             Some((Verb::Delete, of_fleet("accessgrants", name)))
         }
+        (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "search"]) => Some((Verb::Query, QUERY_RESOURCE)),
         // The route finds datasets as a query does, and checks the right to change each output.
         (&Method::POST, ["api", "v1", "lineage"]) => Some((Verb::Query, QUERY_RESOURCE)),
         (&Method::GET | &Method::HEAD, ["metrics"]) => Some((Verb::Get, ActionTarget::Path("/metrics"))),

@@ -23,6 +23,7 @@ mod usage;
 
 pub use fluvial_base::table::{Cell, Column, ColumnType, ComputedRow, Projection, Row, RowChanges, Rows, Table};
 
+pub(crate) use self::declare::shown_annotations;
 use crate::kinds::{Dataset, kind_of_key};
 use crate::resource::Resource;
 

@@ -34,6 +34,7 @@ pub mod registration;
 pub mod resource;
 pub mod rule_change;
 pub mod schema;
+pub mod search;
 pub mod selector;
 pub mod source_warnings;
 pub mod substitution;

@@ -40,6 +40,8 @@ const TRACKING_LABELS: [&str; 15] = [
 ];
 /// The annotation that says what a dataset holds.
 pub const DESCRIPTION: &str = "fluvial.io/description";
+/// The annotation that says whom to ask about a dataset. It is free text, and grants nothing.
+pub const OWNER: &str = "fluvial.io/owner";
 /// The maximum total size of an object's annotations, as in Kubernetes.
 pub const MAX_ANNOTATION_BYTES: usize = 256 * 1024;
 

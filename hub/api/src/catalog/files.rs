@@ -4,7 +4,7 @@
 //! [`virtual_table`] connects the tables to SQLite, and [`plan`] picks the conditions that narrow a scan. [`scope`]
 //! finds the datasets and versions; [`search`], [`directories`] and [`changes`] walk their manifests, [`entries`]
 //! reads the reports of their copies, and [`tables`] their descriptions. [`index`] tells a search which blocks it can
-//! skip, and [`indexer`] keeps the index up to date.
+//! skip, and [`indexer`] keeps the index up to date. [`ranked`] searches for words, and finds datasets through [`words`].
 //!
 //! Invariants: rows come from manifests, never from the index, so an index that lags or is missing makes a query slower
 //! but not incomplete; a block that cannot be read is an error; a dataset that the caller may not see is treated as if
@@ -19,11 +19,13 @@ mod index_writer;
 mod indexer;
 mod patterns;
 mod plan;
+mod ranked;
 mod reading;
 mod scope;
 mod search;
 mod tables;
 mod virtual_table;
+mod words;
 
 use std::sync::Arc;
 
@@ -31,6 +33,7 @@ use rusqlite::Connection;
 
 pub use self::index::FileIndex;
 pub use self::indexer::run_indexer;
+pub(super) use self::ranked::run as search;
 pub(super) use self::reading::FileAccess;
 
 /// Adds the tables to a connection.

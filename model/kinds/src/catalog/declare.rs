@@ -124,12 +124,15 @@ pub(super) fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// The annotations as JSON, without those in which deployment tools keep a copy of the manifest, because such a copy
-/// may hold credentials.
-pub(super) fn annotations(meta: &ObjectMeta) -> Option<String> {
-    let shown = meta.annotations.iter().filter(|(key, value)| {
+/// The annotations without those in which deployment tools keep a copy of the manifest, because such a copy may hold
+/// credentials.
+pub(crate) fn shown_annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
+    meta.annotations.iter().filter(|(key, value)| {
         let is_manifest = *key == LAST_APPLIED || key.ends_with("applied") || value.contains("\"spec\"");
         !is_manifest && *key != CREATOR && *key != TRUSTED
-    });
-    json(&shown.collect::<BTreeMap<_, _>>())
+    })
+}
+
+pub(super) fn annotations(meta: &ObjectMeta) -> Option<String> {
+    json(&shown_annotations(meta).collect::<BTreeMap<_, _>>())
 }

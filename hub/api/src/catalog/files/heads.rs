@@ -42,6 +42,10 @@ pub(super) fn get(catalog: &CatalogReader, (namespace, name): &DatasetName) -> r
     catalog.tables().prepare_cached(&sql)?.query_row([namespace, name], head).optional()
 }
 
+pub(super) fn dataset(catalog: &CatalogReader, (namespace, name): &DatasetName) -> rusqlite::Result<Option<Dataset>> {
+    Ok(catalog.value(&Dataset::INFO.key(namespace, name))?.and_then(|value| Dataset::from_bytes(&value).ok()))
+}
+
 /// The datasets of this name in all namespaces.
 pub(super) fn named(catalog: &CatalogReader, name: &str) -> rusqlite::Result<Vec<Head>> {
     catalog.tables().prepare_cached(&format!("{SELECT} WHERE name = ?1"))?.query_map([name], head)?.collect()

@@ -3,7 +3,7 @@
 //! Invariants: a block is indexed only together with all blocks below it; the table `heads` is exact for every dataset
 //! that has not been written since the revision in [`FileIndex::position`].
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ use fluvial_raft::{CatalogReader, database};
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params};
 
 use super::heads::{self, DatasetName};
-use super::patterns;
+use super::{patterns, words};
 use crate::catalog::query::{CatalogSource, Deadline, lock};
 
 /// File names are stored in ASCII lower case, as `LIKE` compares them. A row of `heads` without a block is a dataset
@@ -26,6 +26,9 @@ use crate::catalog::query::{CatalogSource, Deadline, lock};
 /// A dataset that is alternately scanned and copied has versions without and with digests, and the two sorts share no
 /// block. The dataset's `twin` is its last version of the other sort. The twin stays indexed, so that the next version
 /// of that sort needs only its changed blocks to be indexed.
+///
+/// `documents` and `words` have the texts of [datasets](super::words). `page_words` has the folded names of each page,
+/// with those of directories, under the page's id.
 pub(super) const SCHEMA: &str = "
     CREATE TABLE blocks (id INTEGER PRIMARY KEY AUTOINCREMENT, hash BLOB NOT NULL UNIQUE, is_digested INTEGER NOT NULL);
     CREATE TABLE edges (child INTEGER, parent INTEGER, PRIMARY KEY (child, parent)) WITHOUT ROWID;
@@ -36,9 +39,14 @@ pub(super) const SCHEMA: &str = "
         namespace TEXT, dataset TEXT, block INTEGER, twin INTEGER, PRIMARY KEY (namespace, dataset)
     ) WITHOUT ROWID;
     CREATE INDEX heads_by_twin ON heads (twin) WHERE twin IS NOT NULL;
-    CREATE INDEX heads_by_block ON heads (block);";
+    CREATE INDEX heads_by_block ON heads (block);
+    CREATE TABLE documents (id INTEGER PRIMARY KEY, namespace TEXT, dataset TEXT, stamp TEXT, UNIQUE (namespace, dataset));
+    CREATE VIRTUAL TABLE words USING fts5 (text, tokenize = 'trigram case_sensitive 1', columnsize = 0);
+    CREATE VIRTUAL TABLE page_words USING fts5 (
+        text, tokenize = 'trigram case_sensitive 1', detail = none, content = '', contentless_delete = 1
+    );";
 /// The version of [`SCHEMA`]. An index with another version is rebuilt.
-pub(super) const FORMAT: i64 = 2;
+pub(super) const FORMAT: i64 = 3;
 pub(super) const BUSY: Duration = Duration::from_secs(1);
 /// With more matches than this, the index would save little work, and a search does without it.
 const MAX_MATCHES: usize = 100_000;
@@ -132,6 +140,8 @@ pub(super) enum Key {
     Digest(Digest),
     /// Names that match one of these `LIKE` patterns.
     Patterns(Vec<String>),
+    /// Pages whose folded names contain all of these texts. With a limit, only that many pages and datasets are found.
+    Parts(Vec<String>, Option<usize>),
 }
 
 /// The blocks and datasets that can contain a match, according to the index.
@@ -141,6 +151,8 @@ pub(super) struct Candidates {
     pub blocks: HashSet<BlockHash>,
     /// The datasets whose current version has one of these blocks, or could not be indexed.
     pub datasets: Vec<DatasetName>,
+    /// The key's limit has left some out.
+    pub is_partial: bool,
 }
 
 /// A read transaction, which sees one consistent state of the index.
@@ -158,6 +170,10 @@ impl IndexReader {
         Ok((format == FORMAT).then_some(Self(db)))
     }
 
+    pub const fn connection(&self) -> &Connection {
+        &self.0
+    }
+
     pub fn has(&self, block: &BlockHash) -> rusqlite::Result<bool> {
         Ok(block_id(&self.0, block)?.is_some())
     }
@@ -168,14 +184,21 @@ impl IndexReader {
             Key::Name(name) => self.ids("SELECT block FROM names WHERE key = ?1", [name.to_ascii_lowercase()])?,
             Key::Digest(digest) => self.ids("SELECT block FROM digests WHERE key = ?1", [digest_key(digest)])?,
             Key::Patterns(patterns) => self.matching(patterns)?,
+            Key::Parts(parts, limit) => self.containing(parts, *limit)?,
         };
         let Some(mut waiting) = pages else { return Ok(None) };
-        let mut found = Candidates { datasets: datasets_at(&self.0, None)?, ..Candidates::default() };
+        let limit = if let Key::Parts(_, Some(limit)) = key { *limit } else { usize::MAX };
+        let is_partial = waiting.len() >= limit;
+        let mut found = Candidates { datasets: datasets_at(&self.0, None)?, is_partial, ..Candidates::default() };
         let mut seen = HashSet::new();
         while let Some(id) = waiting.pop() {
             if seen.insert(id) {
                 found.blocks.extend(block_hash(&self.0, id)?);
                 found.datasets.extend(datasets_at(&self.0, Some(id))?);
+                if found.datasets.len() >= limit {
+                    found.datasets.truncate(limit);
+                    return Ok(Some(Candidates { is_partial: true, ..found }));
+                }
                 match self.ids("SELECT parent FROM edges WHERE child = ?1", [id])? {
                     Some(parents) if seen.len() + found.datasets.len() <= MAX_MATCHES => waiting.extend(parents),
                     _ => return Ok(None),
@@ -190,6 +213,22 @@ impl IndexReader {
         let ids: Vec<i64> =
             select.query_map(parameters, |row| row.get(0))?.take(MAX_MATCHES).collect::<Result<_, _>>()?;
         Ok((ids.len() < MAX_MATCHES).then_some(ids))
+    }
+
+    /// The pages that have every three consecutive characters of the texts. `None` if no text is that long.
+    fn containing(&self, parts: &[String], limit: Option<usize>) -> rusqlite::Result<Option<Vec<i64>>> {
+        let mut trigrams = BTreeSet::new();
+        for letters in parts.iter().map(|part| Vec::from_iter(part.chars())) {
+            trigrams.extend(letters.windows(words::MIN_CHARACTERS).map(|it| words::quoted(&String::from_iter(it))));
+        }
+        if trigrams.is_empty() {
+            return Ok(None);
+        }
+        let limit = limit.and_then(|limit| i64::try_from(limit).ok()).unwrap_or(-1);
+        self.ids(
+            "SELECT rowid FROM page_words WHERE page_words MATCH ?1 LIMIT ?2",
+            (Vec::from_iter(trigrams).join(" AND "), limit),
+        )
     }
 
     /// The pages with a name that matches one of the patterns. Ordinary names such as `img_0001.jpg` contain the

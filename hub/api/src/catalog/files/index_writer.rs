@@ -5,13 +5,17 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use fluvial_base::contents::Contents;
 use fluvial_base::manifest::{BlockHash, Item, Node, decode};
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::search::{self, fold};
 use fluvial_raft::database;
 use rusqlite::{Connection, OptionalExtension as _, ToSql};
 use thiserror::Error;
 
 use super::heads::DatasetName;
 use super::index::{BUSY, FORMAT, FileIndex, SCHEMA, block_hash, block_id, digest_key};
+use super::words;
 
 /// The number of names per transaction, about 50 MB. They are written in sorted order, so that each page of the index
 /// is touched once.
@@ -38,7 +42,7 @@ pub(super) fn open(index: &FileIndex) -> Result<Connection, IndexError> {
     let db = database::open(&index.path, BUSY)?;
     db.pragma_update(None, "synchronous", "NORMAL")?;
     db.pragma_update(None, "journal_size_limit", MAX_IDLE_LOG_BYTES)?;
-    db.set_prepared_statement_cache_capacity(32);
+    db.set_prepared_statement_cache_capacity(48);
     match db.query_row("PRAGMA user_version", [], |row| row.get(0))? {
         0 => db.execute_batch(&format!("BEGIN; {SCHEMA} PRAGMA user_version = {FORMAT}; COMMIT"))?,
         FORMAT => {}
@@ -90,6 +94,15 @@ impl<'a> IndexWriter<'a> {
 
     fn check_running(&self) -> Result<(), IndexError> {
         if self.stopped.load(Ordering::Relaxed) { Err(IndexError::Stopped) } else { Ok(()) }
+    }
+
+    /// Records the texts of a dataset. `dataset` is `None` if it is gone.
+    pub fn set_texts(&self, name: &DatasetName, dataset: Option<&Dataset>) -> Result<(), IndexError> {
+        let described =
+            dataset.and_then(|it| it.status.as_ref()?.described_version()?.contents_root.as_ref()?.parse().ok());
+        let contents = described.and_then(|root| Contents::read(root, &self.index.block).ok());
+        let texts = dataset.map(|dataset| search::texts(dataset, contents.as_ref())).unwrap_or_default();
+        Ok(words::set(self.db, name, &texts)?)
     }
 
     /// Records a dataset's current version. `root` is `None` if the dataset has no version or is gone.
@@ -177,6 +190,7 @@ impl<'a> IndexWriter<'a> {
         while let Some(id) = waiting.pop() {
             let Some(hash) = block_hash(db, id)? else { continue };
             if delete.execute([id])? > 0 {
+                db.prepare_cached("DELETE FROM page_words WHERE rowid = ?1")?.execute([id])?;
                 waiting.extend(unlink.query_map([id], |row| row.get(0))?.collect::<Result<Vec<i64>, _>>()?);
                 // If the block can no longer be read, its keys stay in the index. They match nothing, because its id is
                 // never reused.
@@ -191,6 +205,10 @@ impl<'a> IndexWriter<'a> {
     fn edit_keys(&mut self, id: i64, node: Node, edit: Edit) -> Result<(), IndexError> {
         self.check_running()?;
         let Node::Page(entries) = node else { return Ok(()) };
+        if edit == Edit::Insert {
+            let names = Vec::from_iter(entries.iter().map(|entry| fold(&entry.name))).join("\n");
+            self.db.prepare_cached("INSERT INTO page_words (rowid, text) VALUES (?1, ?2)")?.execute((id, names))?;
+        }
         for mut entry in entries.into_iter().filter(|entry| !matches!(entry.item, Item::Directory { .. })) {
             self.digests.extend(entry.item.entry().digest().map(|digest| (digest_key(&digest), id, edit)));
             entry.name.make_ascii_lowercase();

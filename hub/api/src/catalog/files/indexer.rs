@@ -167,6 +167,7 @@ impl Indexer {
 fn refresh(catalog: &CatalogReader, writer: &mut IndexWriter<'_>, names: &[DatasetName]) -> Result<(), IndexError> {
     for name in names {
         writer.set_head(name, heads::get(catalog, name)?.and_then(|head| head.root).as_deref())?;
+        writer.set_texts(name, heads::dataset(catalog, name)?.as_ref())?;
     }
     Ok(())
 }
@@ -176,11 +177,17 @@ fn refresh(catalog: &CatalogReader, writer: &mut IndexWriter<'_>, names: &[Datas
 fn refresh_all(catalog: &CatalogReader, db: &Connection, writer: &mut IndexWriter<'_>) -> Result<(), IndexError> {
     let mut page = heads::after(catalog, &DatasetName::default())?;
     while let Some(last) = page.last() {
-        page.iter().try_for_each(|head| writer.set_head(&head.name, head.root.as_deref()))?;
+        for head in &page {
+            writer.set_head(&head.name, head.root.as_deref())?;
+            writer.set_texts(&head.name, heads::dataset(catalog, &head.name)?.as_ref())?;
+        }
         page = heads::after(catalog, &last.name)?;
     }
     let mut deleted = Vec::new();
-    for name in db.prepare("SELECT namespace, dataset FROM heads")?.query_map([], |row| DatasetName::try_from(row))? {
+    for name in db
+        .prepare("SELECT namespace, dataset FROM documents UNION SELECT namespace, dataset FROM heads")?
+        .query_map([], |row| DatasetName::try_from(row))?
+    {
         let name = name?;
         if heads::get(catalog, &name)?.is_none() {
             deleted.push(name);

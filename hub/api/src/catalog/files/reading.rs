@@ -10,8 +10,7 @@ use fluvial_base::contents::Contents;
 use fluvial_base::manifest::{BlockHash, Entry, Item, Node, ReadError, decode};
 use fluvial_base::store::Revision;
 use fluvial_kinds::catalog::files::VersionName;
-use fluvial_kinds::kinds::{Dataset, DatasetStatus};
-use fluvial_kinds::resource::Resource as _;
+use fluvial_kinds::kinds::DatasetStatus;
 use fluvial_raft::CatalogReader;
 use rusqlite::ffi;
 
@@ -178,15 +177,15 @@ impl Reading {
         if let Some((_, status)) = cached.as_ref().filter(|(of, _)| of == name) {
             return Ok(Arc::clone(status));
         }
-        let value = lock(&self.catalog).value(&Dataset::INFO.key(&name.0, &name.1))?;
-        let status = Arc::new(value.and_then(|value| Dataset::from_bytes(&value).ok()?.status).unwrap_or_default());
+        let dataset = heads::dataset(&lock(&self.catalog), name)?;
+        let status = Arc::new(dataset.and_then(|dataset| dataset.status).unwrap_or_default());
         *cached = Some((name.clone(), Arc::clone(&status)));
         Ok(status)
     }
 
     /// Runs a lookup in the index. Returns `None` if there is no index or the lookup fails. After a failure, the
     /// statement continues without the index.
-    fn ask_index<T>(&self, ask: impl FnOnce(&IndexReader) -> rusqlite::Result<T>) -> Option<T> {
+    pub fn ask_index<T>(&self, ask: impl FnOnce(&IndexReader) -> rusqlite::Result<T>) -> Option<T> {
         let mut reader = lock(&self.reader);
         let answer = ask(reader.as_ref()?);
         if let Err(error) = &answer {
@@ -212,7 +211,17 @@ impl Reading {
     /// The datasets whose current version can contain a match: the index's candidates, and the datasets written since
     /// the index's position. `None` if every dataset must be searched.
     pub fn datasets_with(&self, candidates: &Candidates) -> Option<BTreeSet<DatasetName>> {
-        let changed = self.changed.get_or_init(|| heads::changed(&lock(&self.catalog), self.position?).ok()?);
-        Some(changed.as_ref()?.iter().chain(&candidates.datasets).cloned().collect())
+        Some(self.changed_datasets()?.iter().chain(&candidates.datasets).cloned().collect())
+    }
+
+    /// The datasets that were written since the index's position. `None` if the index has none.
+    pub fn changed_datasets(&self) -> Option<&[DatasetName]> {
+        self.changed.get_or_init(|| heads::changed(&lock(&self.catalog), self.position?).ok()?).as_deref()
+    }
+
+    /// The error for a search whose index has failed when it was half read.
+    pub fn index_failure(&self) -> Failure {
+        let message = "the index could not be read, and is being rebuilt: try again".to_owned();
+        self.check_deadline().err().unwrap_or(Failure::Query(QueryError::Sql { message }))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use fluvial_base::manifest::{BlockHash, Digest, Entry, Item, Node, PageEntry, ReadError};
 use fluvial_kinds::catalog::Table;
 use fluvial_kinds::catalog::files::{FILES, FileRow, VersionName};
+use fluvial_kinds::search::{Query, Word};
 use regex::Regex;
 
 use super::index::{Candidates, Key};
@@ -29,6 +30,8 @@ struct Wanted {
     key: Option<Key>,
     /// The compiled patterns, if `key` is [`Key::Patterns`].
     matcher: Option<Regex>,
+    /// The words that the name must contain.
+    words: Option<Query>,
 }
 
 impl Wanted {
@@ -49,6 +52,7 @@ impl Wanted {
             prefix: patterns::prefix(&pattern("path").unwrap_or_default()).to_owned(),
             matcher: if let Some(Key::Patterns(names)) = &key { patterns::matcher(names) } else { None },
             key,
+            words: None,
         }
     }
 
@@ -61,7 +65,8 @@ impl Wanted {
         match &self.key {
             Some(Key::Name(wanted)) => name == wanted,
             Some(Key::Digest(wanted)) => matches!(item, Item::File(file) if file.digest == Some(*wanted)),
-            Some(Key::Patterns(_)) | None => self.matcher.as_ref().is_none_or(|matcher| matcher.is_match(name)),
+            _ if let Some(words) = &self.words => words.quality(name).is_some(),
+            _ => self.matcher.as_ref().is_none_or(|matcher| matcher.is_match(name)),
         }
     }
 
@@ -113,17 +118,7 @@ impl Scan for Search {
             Some(candidates) if is_current && !is_one_dataset => reading.datasets_with(candidates),
             _ => None,
         };
-        Ok(Self {
-            scope: Scope::new(&reading, conditions, among)?,
-            reading,
-            wanted,
-            candidates,
-            versions: Vec::new(),
-            version: None,
-            stack: Vec::new(),
-            leads: 0,
-            fruitless: HashSet::new(),
-        })
+        Ok(Self::new(Scope::new(&reading, conditions, among)?, reading, wanted, candidates))
     }
 
     fn next_row(&mut self) -> Result<Option<FileRow>, Failure> {
@@ -148,6 +143,41 @@ impl Scan for Search {
 }
 
 impl Search {
+    fn new(scope: Scope, reading: Arc<Reading>, wanted: Wanted, candidates: Option<Arc<Candidates>>) -> Self {
+        Self {
+            scope,
+            reading,
+            wanted,
+            candidates,
+            versions: Vec::new(),
+            version: None,
+            stack: Vec::new(),
+            leads: 0,
+            fruitless: HashSet::new(),
+        }
+    }
+
+    /// A scan for the files whose names have the words of a query. If the words are about paths, it returns all files of
+    /// the datasets that may have them. Also returns whether `page_limit` has left some files out.
+    pub fn for_words(
+        reading: &Arc<Reading>,
+        conditions: Conditions,
+        query: &Query,
+        is_path: bool,
+        page_limit: Option<usize>,
+    ) -> Result<(Self, bool), Failure> {
+        let parts = query.words().iter().flat_map(Word::parts).flat_map(|part| part.split('/')).map(str::to_owned);
+        // The names in a path lie in different pages, so only one of them can be looked up.
+        let parts = if is_path { parts.max_by_key(String::len).into_iter().collect() } else { parts.collect() };
+        let candidates = reading.candidates(&Key::Parts(parts, page_limit));
+        let is_partial = candidates.as_ref().is_some_and(|candidates| candidates.is_partial);
+        let is_current = conditions.on("version").next().is_none();
+        let among = candidates.as_ref().filter(|_| is_current).and_then(|candidates| reading.datasets_with(candidates));
+        let wanted = Wanted { words: (!is_path).then(|| query.clone()), ..Wanted::new(&conditions) };
+        let scope = Scope::new(reading, conditions, among)?;
+        Ok((Self::new(scope, Arc::clone(reading), wanted, candidates.filter(|_| !is_path)), is_partial))
+    }
+
     fn first_below(&mut self, top: BlockHash) -> Result<Option<(String, Entry)>, ReadError> {
         if self.can_skip(&top, false) {
             return Ok(None);

@@ -1,0 +1,246 @@
+//! ② The ranked search for datasets and files.
+//!
+//! The index only proposes candidates. Each hit is checked against the dataset as it is now, with the caller's rights.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
+use std::sync::Arc;
+
+use fluvial_base::manifest::{Digest, Entry};
+use fluvial_base::text::count;
+use fluvial_kinds::catalog::files::FileRow;
+use fluvial_kinds::meta::DESCRIPTION;
+use fluvial_kinds::search::{self, DatasetHit, FileHit, Only, Query, Request, Results};
+use rusqlite::Connection;
+
+use super::heads::{self, DatasetName};
+use super::plan::{Condition, Conditions, Test};
+use super::reading::{FileAccess, Reading};
+use super::search::Search;
+use super::virtual_table::Scan as _;
+use super::words::{self, Document};
+use crate::catalog::query::{Failure, lock};
+
+const DEFAULT_LIMIT: u16 = 50;
+/// The index ranks only by field. This many candidates beyond the limit are ranked by how well their words match.
+const SPARE_CANDIDATES: usize = 100;
+/// The first search for files looks only at this many pages of manifests, which is enough for a common word.
+const FIRST_PAGES: usize = 500;
+
+pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<Results, Failure> {
+    let reading = &access.reading()?;
+    let searcher = Searcher { reading, request, limit: request.limit.unwrap_or(DEFAULT_LIMIT).into() };
+    let mut results = Results::default();
+    if request.only != Some(Only::Files) {
+        results.datasets = searcher.datasets()?;
+        results.more_datasets = results.datasets.len() > searcher.limit;
+        results.datasets.truncate(searcher.limit);
+    }
+    if request.only != Some(Only::Datasets) {
+        results.files = searcher.files(&mut results.warnings)?;
+        results.more_files = results.files.len() > searcher.limit;
+        results.files.truncate(searcher.limit);
+    }
+    Ok(results)
+}
+
+struct Searcher<'a> {
+    reading: &'a Arc<Reading>,
+    request: &'a Request,
+    limit: usize,
+}
+
+impl Searcher<'_> {
+    fn is_searched(&self, (namespace, name): &DatasetName) -> bool {
+        let is_asked = self.request.namespace.is_empty() || self.request.namespace == *namespace;
+        is_asked && self.reading.filter.shows_dataset(namespace, name)
+    }
+
+    fn datasets(&self) -> Result<Vec<DatasetHit>, Failure> {
+        let query = Query::new(&self.request.text);
+        let mut hits = Vec::new();
+        let mut seen = BTreeSet::new();
+        // Returns the number of hits so far.
+        let mut check = |name: DatasetName| {
+            self.reading.check_deadline()?;
+            if self.is_searched(&name) && seen.insert(name.clone()) {
+                hits.extend(self.hit(&query, &name)?);
+            }
+            Ok::<_, Failure>(hits.len())
+        };
+        let indexed = self.reading.changed_datasets().and_then(|changed| {
+            Some((changed, self.reading.ask_index(|index| Candidates::find(index.connection(), &query))?))
+        });
+        if let Some((changed, mut candidates)) = indexed {
+            let mut found = 0;
+            changed.iter().try_for_each(|name| check(name.clone()).map(|total| found = total))?;
+            let enough = found + self.limit + SPARE_CANDIDATES;
+            while found < enough {
+                let next = self.reading.ask_index(|index| candidates.next(index.connection(), self));
+                let Some(name) = next.ok_or_else(|| self.reading.index_failure())? else { break };
+                found = check(name)?;
+            }
+        } else {
+            let mut page = heads::after(&lock(&self.reading.catalog), &DatasetName::default())?;
+            while let Some(last) = page.last().map(|head| head.name.clone()) {
+                page.into_iter().try_for_each(|head| check(head.name).map(drop))?;
+                page = heads::after(&lock(&self.reading.catalog), &last)?;
+            }
+        }
+        hits.sort_by_cached_key(|(score, hit)| {
+            (Reverse(*score), hit.name.len(), hit.name.clone(), hit.namespace.clone())
+        });
+        Ok(hits.into_iter().map(|(_, hit)| hit).collect())
+    }
+
+    fn hit(&self, query: &Query, name: &DatasetName) -> Result<Option<(u32, DatasetHit)>, Failure> {
+        let Some(mut dataset) = heads::dataset(&lock(&self.reading.catalog), name)? else { return Ok(None) };
+        let described = dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
+        let described = described.filter(|_| self.reading.filter.shows_contents(&name.0, &name.1));
+        let contents = described.and_then(|root| self.reading.contents(root).ok());
+        let Some((score, matches)) = query.rank(&search::texts(&dataset, contents.as_ref())) else { return Ok(None) };
+        let status = dataset.status.unwrap_or_default();
+        let hit = DatasetHit {
+            description: dataset.metadata.annotations.remove(DESCRIPTION),
+            namespace: dataset.metadata.namespace,
+            name: dataset.metadata.name,
+            files: status.files,
+            size: status.total_bytes,
+            matches,
+        };
+        Ok(Some((score, hit)))
+    }
+
+    fn conditions(&self) -> Conditions {
+        let condition =
+            |column, test, value: &str| Condition { column, test, is_literal: true, value: value.to_owned() };
+        let Request { namespace, all_versions, .. } = self.request;
+        let namespace = (!namespace.is_empty()).then(|| condition("namespace", Test::Equal, namespace));
+        Conditions(
+            namespace.into_iter().chain(all_versions.then(|| condition("version", Test::Greater, "0"))).collect(),
+        )
+    }
+
+    fn files(&self, warnings: &mut Vec<String>) -> Result<Vec<FileHit>, Failure> {
+        let text = self.request.text.trim();
+        let query = Query::for_files(text);
+        let is_path = text.contains('/');
+        let quality = |row: &FileRow| query.quality(if is_path { &row.path } else { file_name(row) });
+        let mut rows = Vec::new();
+        for page_limit in [Some(FIRST_PAGES), None] {
+            let (search, is_partial) = Search::for_words(self.reading, self.conditions(), &query, is_path, page_limit)?;
+            rows = self.collect(search, |row| quality(row).is_some(), warnings)?;
+            if !is_partial || rows.len() > self.limit || !warnings.is_empty() {
+                break;
+            }
+        }
+        rows.sort_by_cached_key(|row| (Reverse(quality(row)), file_name(row).len()));
+        if let Ok(digest) = text.to_ascii_lowercase().parse::<Digest>() {
+            let mut conditions = self.conditions();
+            conditions.0.push(Condition {
+                column: "digest",
+                test: Test::Equal,
+                is_literal: true,
+                value: digest.to_string(),
+            });
+            // Files are often named after their digest, and must not be listed twice.
+            rows.retain(|row| row.entry.digest() != Some(digest));
+            rows.splice(..0, self.collect(Search::start(Arc::clone(self.reading), conditions)?, |_| true, warnings)?);
+            warnings.extend(self.missing_digests()?);
+        }
+        Ok(rows.into_iter().map(file_hit).collect())
+    }
+
+    /// The first matching rows. If time runs out, those that were found until then are returned with a warning.
+    fn collect(
+        &self,
+        mut search: Search,
+        matches: impl Fn(&FileRow) -> bool,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<FileRow>, Failure> {
+        let mut rows = Vec::new();
+        while rows.len() < self.limit + SPARE_CANDIDATES {
+            match search.next_row() {
+                Ok(Some(row)) => rows.extend(Some(row).filter(&matches)),
+                Ok(None) => break,
+                Err(_) if self.reading.check_deadline().is_err() => {
+                    warnings
+                        .push("time ran out before all files were searched: use longer words, or a namespace".into());
+                    break;
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Says how many datasets a search by digest could not cover.
+    fn missing_digests(&self) -> Result<Option<String>, Failure> {
+        const LACKING: &str = "SELECT namespace, name FROM datasets WHERE lacks_digests = 1";
+        let catalog = lock(&self.reading.catalog);
+        let mut lacking = 0;
+        for name in catalog.tables().prepare(LACKING)?.query_map([], |row| DatasetName::try_from(row))? {
+            lacking += u64::from(self.is_searched(&name?));
+        }
+        Ok((lacking > 0).then(|| {
+            format!(
+                "{} could not be searched fully, because a file has no digest until it is copied, or read by `fluvial \
+                 dataset rescan NAME --digests`; to list them: fluvial query '{LACKING}'",
+                count(lacking, "dataset", "datasets")
+            )
+        }))
+    }
+}
+
+fn file_name(row: &FileRow) -> &str {
+    row.path.rsplit('/').next().unwrap_or_default()
+}
+
+fn file_hit(FileRow { version, path, entry }: FileRow) -> FileHit {
+    let modified =
+        if let Entry::File(file) = &entry { jiff::Timestamp::from_nanosecond(file.mtime_ns.into()).ok() } else { None };
+    FileHit {
+        namespace: version.namespace.clone(),
+        dataset: version.dataset.clone(),
+        version: version.number,
+        path,
+        size: entry.totals().bytes,
+        modified_at: modified,
+        digest: entry.digest().map(String::from),
+    }
+}
+
+/// The datasets that the index has found, in the order of their weights. Among equals, a shorter name is nearer to the
+/// word.
+struct Candidates {
+    /// For each word, the fields in which each dataset has it.
+    fields: Vec<HashMap<Document, u16>>,
+    waiting: BinaryHeap<(u32, Reverse<i64>, Reverse<Document>)>,
+}
+
+impl Candidates {
+    fn find(db: &Connection, query: &Query) -> rusqlite::Result<Self> {
+        let fields = query.words().iter().map(|word| words::find(db, word)).collect::<Result<_, _>>()?;
+        let mut candidates = Self { fields, waiting: BinaryHeap::new() };
+        let fewest = candidates.fields.iter().min_by_key(|found| found.len()).into_iter().flat_map(HashMap::keys);
+        let entry = |it: &Document| Some((candidates.weight(*it, true)?, Reverse(it.name_length()), Reverse(*it)));
+        candidates.waiting = fewest.filter_map(entry).collect();
+        Ok(candidates)
+    }
+
+    fn weight(&self, document: Document, may_see_contents: bool) -> Option<u32> {
+        self.fields.iter().map(|found| words::weight(*found.get(&document)?, may_see_contents)).sum()
+    }
+
+    fn next(&mut self, db: &Connection, searcher: &Searcher<'_>) -> rusqlite::Result<Option<DatasetName>> {
+        while let Some((weight, length, Reverse(document))) = self.waiting.pop() {
+            let Some(name) = document.name(db)?.filter(|name| searcher.is_searched(name)) else { continue };
+            // What the caller may not read must not raise a dataset's place.
+            match self.weight(document, searcher.reading.filter.shows_contents(&name.0, &name.1)) {
+                Some(own) if own == weight => return Ok(Some(name)),
+                own => self.waiting.extend(own.map(|own| (own, length, Reverse(document)))),
+            }
+        }
+        Ok(None)
+    }
+}

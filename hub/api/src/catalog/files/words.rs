@@ -1,0 +1,102 @@
+//! ② The part of the index that finds datasets by their texts: one row of SQLite's full-text search for each field.
+//!
+//! A row's id holds all that the first ranking needs, so a common word costs no lookup for each dataset that has it.
+
+use std::collections::{BTreeMap, HashMap};
+
+use fluvial_base::manifest::short_hash;
+use fluvial_kinds::search::{Field, Word, fold};
+use rusqlite::{Connection, OptionalExtension as _, Result};
+
+use super::heads::DatasetName;
+
+/// The index has every three consecutive characters of a text, so it cannot find a shorter part of a word.
+pub(super) const MIN_CHARACTERS: usize = 3;
+const FIELD_BITS: u32 = 4;
+const LENGTH_BITS: u32 = 6;
+
+/// A dataset in the index: its number, followed by the length of its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) struct Document(i64);
+
+impl Document {
+    fn new(number: i64, name: &str) -> Self {
+        Self(number << LENGTH_BITS | name.len().min((1 << LENGTH_BITS) - 1) as i64)
+    }
+
+    pub const fn name_length(self) -> i64 {
+        self.0 & ((1 << LENGTH_BITS) - 1)
+    }
+
+    const fn row(self, field: Field) -> i64 {
+        self.0 << FIELD_BITS | field as i64
+    }
+
+    pub fn name(self, db: &Connection) -> Result<Option<DatasetName>> {
+        let mut select = db.prepare_cached("SELECT namespace, dataset FROM documents WHERE id = ?1")?;
+        select.query_row([self.0 >> LENGTH_BITS], |row| row.try_into()).optional()
+    }
+}
+
+/// A text as a string of the query language of full-text search.
+pub(super) fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('"', "\"\""))
+}
+
+/// Replaces a dataset's texts. A dataset that is gone has none.
+pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Field, String)]) -> Result<()> {
+    let stamp = short_hash(&format!("{texts:?}"), 32);
+    let mut select = db.prepare_cached("SELECT id, stamp FROM documents WHERE namespace = ?1 AND dataset = ?2")?;
+    if let Some((number, known)) =
+        select.query_row([namespace, name], |row| <(i64, String)>::try_from(row)).optional()?
+    {
+        if known == stamp {
+            return Ok(());
+        }
+        let first = Document::new(number, name).row(Field::Name);
+        db.prepare_cached("DELETE FROM words WHERE rowid BETWEEN ?1 AND ?2")?
+            .execute([first, first + (1 << FIELD_BITS) - 1])?;
+        db.prepare_cached("DELETE FROM documents WHERE id = ?1")?.execute([number])?;
+    }
+    if texts.is_empty() {
+        return Ok(());
+    }
+    let mut insert = db.prepare_cached("INSERT INTO documents (namespace, dataset, stamp) VALUES (?1, ?2, ?3)")?;
+    let document = Document::new(insert.insert((namespace, name, stamp))?, name);
+    let mut by_field: BTreeMap<Field, String> = BTreeMap::new();
+    for (field, text) in texts {
+        *by_field.entry(*field).or_default() += &(fold(text).replace('\0', " ") + "\n");
+    }
+    for (field, text) in by_field {
+        db.prepare_cached("INSERT INTO words (rowid, text) VALUES (?1, ?2)")?.execute((document.row(field), text))?;
+    }
+    Ok(())
+}
+
+/// The datasets that may have a word, each with the fields in which they may, as bits.
+pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16>> {
+    let long = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);
+    let (sql, value) = match Vec::from_iter(long.map(|part| quoted(part))).join(" AND ") {
+        none if none.is_empty() => {
+            ("SELECT id FROM words_content WHERE instr(c0, ?1) > 0", word.parts().first().cloned().unwrap_or_default())
+        }
+        phrases => ("SELECT rowid FROM words WHERE words MATCH ?1", phrases),
+    };
+    let mut found = HashMap::new();
+    let mut select = db.prepare_cached(sql)?;
+    let mut rows = select.query([value])?;
+    while let Some(row) = rows.next()? {
+        let id: i64 = row.get(0)?;
+        let position = id & ((1 << FIELD_BITS) - 1);
+        if Field::ALL.get(position as usize).is_some_and(|field| word.applies_to(*field)) {
+            *found.entry(Document(id >> FIELD_BITS)).or_default() |= 1 << position;
+        }
+    }
+    Ok(found)
+}
+
+/// The greatest weight among the fields that `find` has returned.
+pub(super) fn weight(fields: u16, may_see_contents: bool) -> Option<u32> {
+    let present = Field::ALL.into_iter().filter(|field| fields & (1 << *field as u16) != 0);
+    present.filter(|field| may_see_contents || !field.is_contents()).map(Field::weight).max()
+}

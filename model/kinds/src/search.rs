@@ -1,0 +1,356 @@
+//! ② What a search matches, and how it ranks the datasets that it finds.
+//!
+//! A text matches if it contains each word of the query, in any order. Case and accents are ignored, and `*` stands for
+//! any text.
+
+use fluvial_base::contents::Contents;
+use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::char::is_combining_mark;
+
+use crate::catalog::shown_annotations;
+use crate::kinds::Dataset;
+use crate::meta::{DESCRIPTION, OWNER};
+use crate::uri::redacted;
+
+/// The most places that a hit names, and how many characters of a long text it shows before and after a word.
+const MAX_MATCHES: usize = 3;
+const CONTEXT: usize = 30;
+
+/// A text in lower case and without accents.
+#[must_use]
+pub fn fold(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    let mut folded = String::with_capacity(text.len());
+    for letter in text.nfkd().filter(|it| !is_combining_mark(*it)).flat_map(char::to_lowercase) {
+        // Unicode does not take these letters apart, but people type them without their marks.
+        match letter {
+            'ß' => folded += "ss",
+            'æ' => folded += "ae",
+            'œ' => folded += "oe",
+            'ø' => folded.push('o'),
+            'ł' => folded.push('l'),
+            'đ' => folded.push('d'),
+            'ı' => folded.push('i'),
+            'ς' => folded.push('σ'),
+            other => folded.push(other),
+        }
+    }
+    folded
+}
+
+/// Where a dataset has a text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Field {
+    Name,
+    /// `NAMESPACE/NAME`, which only a word with a slash matches.
+    #[serde(rename(serialize = "name"))]
+    FullName,
+    Tag,
+    Description,
+    Label,
+    Column,
+    Owner,
+    Table,
+    Annotation,
+    Source,
+    Readme,
+}
+
+impl Field {
+    pub const ALL: [Self; 11] = [
+        Self::Name,
+        Self::FullName,
+        Self::Tag,
+        Self::Description,
+        Self::Label,
+        Self::Column,
+        Self::Owner,
+        Self::Table,
+        Self::Annotation,
+        Self::Source,
+        Self::Readme,
+    ];
+
+    /// How much a word counts here.
+    #[must_use]
+    pub const fn weight(self) -> u32 {
+        match self {
+            Self::Name | Self::FullName => 20,
+            Self::Tag | Self::Description | Self::Label => 9,
+            Self::Column => 8,
+            Self::Owner | Self::Table => 6,
+            Self::Annotation | Self::Readme => 4,
+            Self::Source => 3,
+        }
+    }
+
+    /// Whether only those who may read the files may know this text.
+    #[must_use]
+    pub const fn is_contents(self) -> bool {
+        matches!(self, Self::Column | Self::Table | Self::Readme)
+    }
+}
+
+/// The texts by which a dataset is found.
+#[must_use]
+pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, String)> {
+    let meta = &dataset.metadata;
+    let mut texts =
+        vec![(Field::Name, meta.name.clone()), (Field::FullName, format!("{}/{}", meta.namespace, meta.name))];
+    // Only the values of Fluvial's own keys count. Otherwise every dataset with a description would match that word.
+    let pair = |key: &str, value: &str| {
+        if key.starts_with("fluvial.io/") { value.to_owned() } else { format!("{key}={value}") }
+    };
+    texts.extend(meta.labels.iter().map(|(key, value)| (Field::Label, pair(key, value))));
+    for (key, value) in shown_annotations(meta) {
+        match key.as_str() {
+            DESCRIPTION => texts.push((Field::Description, value.clone())),
+            OWNER => texts.push((Field::Owner, value.clone())),
+            _ if key.starts_with("fluvial.io/") && key.ends_with("-requested") => {}
+            _ => texts.push((Field::Annotation, pair(key, value))),
+        }
+    }
+    texts.extend(meta.creator().map(|creator| (Field::Owner, creator.to_owned())));
+    texts.extend(dataset.sources().iter().map(|source| (Field::Source, redacted(&source.mount_point))));
+    let versions = dataset.status.iter().flat_map(|status| &status.versions);
+    texts.extend(versions.flat_map(|version| &version.tags).map(|tag| (Field::Tag, tag.clone())));
+    for table in contents.iter().flat_map(|contents| &contents.tables) {
+        texts.push((Field::Table, table.path.clone()));
+        texts.extend(table.columns.iter().map(|column| (Field::Column, column.name.clone())));
+    }
+    texts.extend(contents.and_then(|it| it.readme.as_ref()).map(|readme| (Field::Readme, readme.text.clone())));
+    texts.sort();
+    texts.dedup();
+    texts
+}
+
+/// One word of a query: its folded parts between the wildcards.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Word(Vec<String>);
+
+impl Word {
+    #[must_use]
+    pub fn parts(&self) -> &[String] {
+        &self.0
+    }
+
+    #[must_use]
+    pub fn has_slash(&self) -> bool {
+        self.0.iter().any(|part| part.contains('/'))
+    }
+
+    /// Whether the word can match a text of this field.
+    #[must_use]
+    pub fn applies_to(&self, field: Field) -> bool {
+        field != Field::FullName || self.has_slash()
+    }
+
+    /// Where the word first matches in a folded text.
+    fn find(&self, text: &str) -> Option<usize> {
+        let mut start = None;
+        let mut position = 0;
+        for part in &self.0 {
+            let at = position + text[position..].find(part)?;
+            start.get_or_insert(at);
+            position = at + part.len();
+        }
+        Some(start.unwrap_or(0))
+    }
+
+    /// How well the word matches a folded text: as all of it, as a whole word, as the beginning of one, or inside one.
+    fn quality(&self, text: &str) -> Option<u32> {
+        self.find(text)?;
+        let [part] = &self.0[..] else { return Some(3) };
+        let quality = |(at, _): (usize, &str)| {
+            let begins = !text[..at].ends_with(char::is_alphanumeric);
+            let ends = !text[at + part.len()..].starts_with(char::is_alphanumeric);
+            if begins && ends {
+                4
+            } else if begins {
+                3
+            } else {
+                1
+            }
+        };
+        if part == text { Some(6) } else { text.match_indices(part.as_str()).map(quality).max() }
+    }
+}
+
+/// The place in a dataset where a word was found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Match {
+    pub field: Field,
+    /// The text, or the part of it around the word.
+    pub text: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Query(Vec<Word>);
+
+impl Query {
+    #[must_use]
+    pub fn new(text: &str) -> Self {
+        let word = |text: &str| Word(text.split('*').filter(|part| !part.is_empty()).map(str::to_owned).collect());
+        Self(fold(text).split_whitespace().map(word).collect())
+    }
+
+    /// The query for files. Their paths have no slash at the beginning.
+    #[must_use]
+    pub fn for_files(text: &str) -> Self {
+        Self::new(&Vec::from_iter(text.split_whitespace().map(|word| word.trim_start_matches('/'))).join(" "))
+    }
+
+    #[must_use]
+    pub fn words(&self) -> &[Word] {
+        &self.0
+    }
+
+    /// How well a file's name or path matches, if it does.
+    #[must_use]
+    pub fn quality(&self, text: &str) -> Option<u32> {
+        let text = fold(text);
+        self.0.iter().map(|word| word.quality(&text)).sum()
+    }
+
+    /// A dataset's score and its best matches, if it has each word somewhere. A word counts where it counts most.
+    #[must_use]
+    pub fn rank(&self, texts: &[(Field, String)]) -> Option<(u32, Vec<Match>)> {
+        let folded: Vec<String> = texts.iter().map(|(_, text)| fold(text)).collect();
+        let mut total = 0;
+        let mut best = Vec::new();
+        let mut others = Vec::new();
+        for word in &self.0 {
+            let score = |(at, (field, _)): (usize, &(Field, String))| {
+                let quality = word.quality(&folded[at]).filter(|_| word.applies_to(*field))?;
+                Some((field.weight() * quality, at, word))
+            };
+            let mut found: Vec<_> = texts.iter().enumerate().filter_map(score).collect();
+            found.sort_by_key(|(score, at, _)| (std::cmp::Reverse(*score), *at));
+            total += found.first()?.0;
+            best.push(found.remove(0));
+            // A source's URI usually repeats the name.
+            others.extend(found.into_iter().filter(|(_, at, _)| texts[*at].0 != Field::Source).take(MAX_MATCHES));
+        }
+        let mut shown = std::collections::BTreeSet::new();
+        let places = best.into_iter().chain(others).filter(|(_, at, _)| shown.insert(*at)).take(MAX_MATCHES);
+        let matches = places.map(|(_, at, word)| Match { field: texts[at].0, text: excerpt(&texts[at].1, word) });
+        Some((total, matches.collect()))
+    }
+}
+
+/// The part of a text around a word, on one line.
+fn excerpt(text: &str, word: &Word) -> String {
+    let line = text.lines().find(|line| word.find(&fold(line)).is_some()).unwrap_or(text).trim();
+    let folded = fold(line);
+    // Folding changes the number of characters only rarely, and only a little.
+    let at = folded[..word.find(&folded).unwrap_or(0)].chars().count();
+    let length = line.chars().count();
+    let start = at.saturating_sub(CONTEXT).min(length.saturating_sub(3 * CONTEXT));
+    let shown: String =
+        line.chars().skip(start).take(3 * CONTEXT).map(|it| if it.is_control() { ' ' } else { it }).collect();
+    format!("{}{shown}{}", if start > 0 { "…" } else { "" }, if start + 3 * CONTEXT < length { "…" } else { "" })
+}
+
+/// The parameters of the API route `search`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct Request {
+    pub text: String,
+    /// All namespaces if empty.
+    pub namespace: String,
+    /// The most datasets, and the most files.
+    pub limit: Option<u16>,
+    pub only: Option<Only>,
+    /// Also find the files of earlier versions.
+    pub all_versions: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Only {
+    Datasets,
+    Files,
+}
+
+/// The response of the API route `search`. The best hits come first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Results {
+    pub datasets: Vec<DatasetHit>,
+    pub files: Vec<FileHit>,
+    pub more_datasets: bool,
+    pub more_files: bool,
+    /// What the search could not cover.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatasetHit {
+    pub namespace: String,
+    pub name: String,
+    pub files: u64,
+    pub size: u64,
+    pub description: Option<String>,
+    pub matches: Vec<Match>,
+}
+
+/// The fields are named as the columns of the table `files` are.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileHit {
+    pub namespace: String,
+    pub dataset: String,
+    pub version: Option<u64>,
+    pub path: String,
+    pub size: u64,
+    pub modified_at: Option<jiff::Timestamp>,
+    pub digest: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rank(query: &str, field: Field, text: &str) -> Option<(u32, Vec<Match>)> {
+        Query::new(query).rank(&[(field, text.to_owned())])
+    }
+
+    #[test]
+    fn case_and_accents_are_ignored_on_both_sides() {
+        for (query, text) in [
+            ("societe", "Société"),
+            ("SOCIÉTÉ", "socie\u{301}te\u{301}"),
+            ("strasse lodz", "Łódź, Straße"),
+            ("c*t", "ＣＡＴ"),
+        ] {
+            assert!(rank(query, Field::Description, text).is_some(), "{query}");
+        }
+        assert_eq!(rank("t*c", Field::Description, "cat"), None);
+        assert_eq!(rank("analytics", Field::FullName, "analytics/orders"), None);
+    }
+
+    #[test]
+    fn a_whole_name_comes_first_and_a_fragment_last() {
+        let places = [
+            (Field::Name, "age"),
+            (Field::Name, "age-copy-final"),
+            (Field::Name, "agents"),
+            (Field::Column, "age"),
+            (Field::Description, "By age and town"),
+            (Field::Name, "images"),
+            (Field::Readme, "The age of each tree"),
+        ];
+        let scores = places.map(|(field, text)| rank("age", field, text).unwrap().0);
+        assert!(scores.is_sorted_by(|one, next| one > next), "{scores:?}");
+    }
+
+    #[test]
+    fn a_match_in_a_long_text_shows_its_surroundings() {
+        let text = format!("# Title\n{} churn {}", "é".repeat(100), "b".repeat(100));
+        let (_, matches) = rank("churn", Field::Readme, &text).unwrap();
+        assert_eq!(matches[0].text, format!("…{} churn {}…", "é".repeat(29), "b".repeat(54)));
+    }
+}
