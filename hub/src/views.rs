@@ -13,6 +13,7 @@
 //! | `GET`, `DELETE /apis/fluvial.io/v1alpha1/hubs/recovery` | the recovery after a restore, and its end ([`snapshot`]) |
 //! | `GET /apis/fluvial.io/v1alpha1/hubs/keys` | the keys that all hubs share, and the progress of their rotations ([`keys`]) |
 //! | `POST /apis/fluvial.io/v1alpha1/hubs/keys/KEY` | a rotation begins, ends or is undone ([`keys`]) |
+//! | `GET …/namespaces/NS/datasets/NAME/about?version=&since=&wait=` | the owner, readers, tables and README ([`about`]) |
 //! | `GET …/namespaces/NS/datasets/NAME/versions?version=` | the dataset's history ([`versions`]) |
 //! | `DELETE …/namespaces/NS/datasets/NAME/versions?path=&dryRun=` | a path is erased from the history ([`erasure`]) |
 //! | `PUT`, `DELETE …/namespaces/NS/datasets/NAME/tags?tag=&version=&force=` | a tag is set or removed ([`versions`]) |
@@ -46,6 +47,7 @@
 //!
 //! Deliberately absent: objects (served by the API), and storing file contents: the hub only proxies them.
 
+mod about;
 pub(crate) mod adopt;
 pub(crate) mod agents;
 mod copies;
@@ -134,6 +136,7 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             post(boxed(scan::request)).get(boxed(scan::wait)),
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/lineage", get(boxed(lineage::show))),
+        ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/about", get(boxed(about::show))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/tree", get(boxed(tree::list))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/diff", get(boxed(tree::diff))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/file", get(boxed(file::read))),

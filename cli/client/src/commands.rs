@@ -16,6 +16,7 @@ pub(crate) mod edit;
 mod filters;
 mod fleet_keys;
 pub(crate) mod flow;
+pub(crate) mod front_page;
 pub(crate) mod get;
 pub(crate) mod grant;
 mod grant_impact;

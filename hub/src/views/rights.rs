@@ -66,6 +66,10 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
             Some((Verb::Delete, on(namespace, name, "copies")))
         }
         _ if !method.is_safe() => None,
+        // The route leaves out what needs further permissions.
+        ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "about"] => {
+            Some((Verb::Get, on(namespace, name, "")))
+        }
         ["apis", FLUVIAL_GROUP, _, "lostsources"] => Some((Verb::List, on("", "", ""))),
         ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "lostsources"] => Some((Verb::List, on(namespace, "", ""))),
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "loss"] => {

@@ -218,6 +218,16 @@ impl Policy {
         }
     }
 
+    /// The users and groups that bindings let do an action in a namespace. One may come several times.
+    pub fn subjects<'a>(&'a self, namespace: &'a str, action: Action<'a>) -> impl Iterator<Item = &'a Subject> {
+        ["", namespace].into_iter().flat_map(move |scope| {
+            let allows = move |binding: &&Binding| {
+                self.role(scope, &binding.role).into_iter().flatten().any(|rule| rule.allows(action))
+            };
+            self.bindings.get(scope).into_iter().flatten().filter(allows).flat_map(|binding| &binding.subjects)
+        })
+    }
+
     /// All rules that apply to `who` in a namespace, or at cluster scope if the namespace is empty.
     pub fn rules<'a>(&'a self, who: UserInfo<'a>, namespace: &'a str) -> impl Iterator<Item = &'a PolicyRule> {
         self.applicable_bindings(who, namespace).flat_map(|(_, _, rules)| rules)

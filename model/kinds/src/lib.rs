@@ -6,6 +6,7 @@
 //!
 //! Deliberately absent: decisions other than validation and [`access`], I/O, clocks, randomness and logging.
 
+pub mod about;
 pub mod access;
 pub mod binding;
 pub mod catalog;

@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{Dataset, DatasetSpec, Mount};
-use fluvial_kinds::meta::DESCRIPTION;
+use fluvial_kinds::meta::{DESCRIPTION, OWNER};
 use fluvial_kinds::resource::Resource as _;
 use http::Method;
 use kube::Client;
@@ -91,6 +91,8 @@ pub enum Command {
     },
     /// Give a dataset another name. Its placements, shares and credentials move with it.
     Rename(change::Rename),
+    /// Change a dataset's owner or description, or whether its tables are read.
+    Annotate(change::Annotate),
 }
 
 #[derive(Debug, Args)]
@@ -129,6 +131,12 @@ pub struct Create {
     /// What the dataset holds, for `fluvial search` and SQL.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Whom to ask about it. Default: you.
+    #[arg(long, value_name = "TEXT")]
+    owner: Option<String>,
+    /// Whether agents read its tables and its README after each scan. Default: true.
+    #[arg(long, value_name = "BOOL")]
+    read_contents: Option<bool>,
     /// A label of the dataset.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -153,10 +161,18 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             let mut mounts = mounts::read(&arguments.mounts)?;
             mounts.iter_mut().for_each(|mount| arguments.filter.apply(mount));
             mounts.iter_mut().for_each(|mount| arguments.place.apply(mount));
+            let annotations = [
+                (DESCRIPTION, arguments.description),
+                (OWNER, arguments.owner),
+                (annotations::READ_CONTENTS, arguments.read_contents.map(|it| it.to_string())),
+            ];
             let request = CreateParams {
                 name: arguments.name,
                 mounts,
-                description: arguments.description,
+                annotations: annotations
+                    .into_iter()
+                    .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+                    .collect(),
                 labels: arguments.labels.into_iter().collect(),
                 rescan_every: arguments.rescan_every,
                 clusters: arguments.clusters,
@@ -197,6 +213,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         Command::Unshare(arguments) => share::unshare(&client::connect(kubeconfig).await?, arguments).await,
         Command::SetSource(arguments) => change::set_source(&client::connect(kubeconfig).await?, arguments).await,
         Command::Rename(arguments) => change::rename(&client::connect(kubeconfig).await?, arguments).await,
+        Command::Annotate(arguments) => change::annotate(&client::connect(kubeconfig).await?, arguments).await,
         Command::Report { name, namespace, output } => {
             let client = client::connect(kubeconfig).await?;
             report::print(&client, &[path(namespace.of(&client), &name)?.into()], output).await
@@ -249,7 +266,7 @@ pub(crate) struct CreateParams {
     pub name: String,
     /// The sources and their paths in the dataset.
     pub mounts: Vec<Mount>,
-    pub description: Option<String>,
+    pub annotations: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
     /// The interval for periodic scans.
     pub rescan_every: Option<String>,
@@ -266,7 +283,7 @@ pub(crate) struct CreateParams {
 /// # Errors
 /// If the hub rejects the request, in which case neither is created.
 pub(crate) async fn create(client: &Client, namespace: &str, request: CreateParams) -> Result<Dataset> {
-    let CreateParams { name, mut mounts, description, labels, rescan_every, clusters, access_modes, options } = request;
+    let CreateParams { name, mut mounts, annotations, labels, rescan_every, clusters, access_modes, options } = request;
     let secret = options_secret(namespace, &name, options.secret);
     let local = |mount: &Mount| mount.mount_point.starts_with("file://");
     let all = mounts.iter().all(local);
@@ -276,7 +293,7 @@ pub(crate) async fn create(client: &Client, namespace: &str, request: CreatePara
     }
     let mut dataset = Dataset::new(namespace, &name, DatasetSpec { mounts, access_modes, ..DatasetSpec::default() });
     dataset.metadata.labels = labels;
-    dataset.metadata.annotations.extend(description.map(|text| (DESCRIPTION.to_owned(), text)));
+    dataset.metadata.annotations = annotations;
     dataset.metadata.annotations.extend(rescan_every.map(|every| (annotations::EVERY.to_owned(), every)));
     if !clusters.is_empty() {
         dataset.metadata.annotations.insert(annotations::SOURCE_CLUSTERS.to_owned(), clusters.join(","));

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use super::copy_state::when;
 use super::get::{self, ObjectFilter};
-use super::query;
+use super::{front_page, query};
 use crate::args::{Namespace, namespace_flag};
 use crate::client::{self, JSON};
 use crate::kinds::{Kind, Kinds};
@@ -68,7 +68,11 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
         return output::value(&object, form);
     }
     let summary = match kind.kind.as_str() {
-        "Dataset" => Some(dataset::summary(&objects::decode(&object)?, &flag)),
+        "Dataset" => {
+            // A hub of an earlier release has no front page, and the rest of the summary is still of use.
+            let about = Box::pin(front_page::get(client, namespace, name, &[front_page::WAIT])).await.ok();
+            Some(dataset::summary(&objects::decode(&object)?, about.as_deref(), &flag))
+        }
         "Cluster" | "Storage" => Some(columns(client, kind, &object).await?),
         name if OPERATIONS.iter().any(|info| info.kind == name) => {
             Some(operation::summary(&object, client.default_namespace())?)

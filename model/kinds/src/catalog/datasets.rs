@@ -5,6 +5,7 @@ use fluvial_base::table::{Row, Rows};
 use super::declare::{annotations, json, non_empty, table};
 use super::{accounts, copies, history};
 use crate::kinds::dataset::EngineStatus;
+use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, Mount, Site};
 use crate::meta::{DESCRIPTION, ObjectMeta};
 use crate::redundancy::Redundancy;
@@ -51,6 +52,8 @@ table! {
             = status.digests().is_none_or(|digests| digests.missing > 0);
         files_root: Text "The root of the manifest that `files` shows. It may have more digests than `root`."
             = status.digests().map(|digests| digests.root);
+        owner: Text "The annotation `fluvial.io/owner`, or else the creator." = meta.owner();
+        changed_at: Time "When the current version became current." = status.current_version().map(Version::changed_time);
         uid: Text "Its uid, which distinguishes it from an earlier dataset of the same name." = &meta.uid;
         earlier_uids: Text "The uids that it had before it was renamed, as a JSON array; null if it never was."
             = json(&status.earlier_uids).filter(|_| !status.earlier_uids.is_empty());

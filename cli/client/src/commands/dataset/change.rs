@@ -1,5 +1,5 @@
-//! `fluvial dataset set-source|rename`: changes a dataset's sources or its name, together with its Secret and the
-//! objects that refer to it.
+//! `fluvial dataset set-source|rename|annotate`: changes a dataset's sources or its name, together with its Secret and
+//! the objects that refer to it, or what the catalog says about it.
 //!
 //! Invariant: a rename deletes the old dataset last, so an interrupted one loses nothing.
 
@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use fluvial_kinds::kinds::dataset::annotations;
 use fluvial_kinds::kinds::{CopyRule, Dataset, DatasetMount, Mount, OPERATIONS, Placement};
-use fluvial_kinds::meta::{LAST_APPLIED, ObjectMeta};
+use fluvial_kinds::meta::{DESCRIPTION, LAST_APPLIED, OWNER, ObjectMeta};
 use fluvial_kinds::resource::{KindInfo, Resource as _};
 use http::Method;
 use kube::Client;
@@ -62,6 +62,39 @@ pub struct Rename {
     new_name: String,
     #[command(flatten)]
     namespace: Namespace,
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+pub struct Annotate {
+    name: String,
+    /// Whom to ask about it, such as a team or an address. It grants nothing. If empty, the creator is the owner.
+    #[arg(long, value_name = "TEXT", group = "changes")]
+    owner: Option<String>,
+    /// What the dataset holds.
+    #[arg(long, value_name = "TEXT", group = "changes")]
+    description: Option<String>,
+    /// Whether agents read its tables and its README after each scan.
+    #[arg(long, value_name = "BOOL", group = "changes")]
+    read_contents: Option<bool>,
+    #[command(flatten)]
+    namespace: Namespace,
+}
+
+pub(super) async fn annotate(client: &Client, arguments: Annotate) -> Result<()> {
+    let Annotate { name, owner, description, read_contents, namespace } = arguments;
+    let given = [
+        (OWNER, owner),
+        (DESCRIPTION, description),
+        (annotations::READ_CONTENTS, read_contents.map(|it| it.to_string())),
+    ];
+    // A merge patch removes an annotation whose value is null.
+    let change =
+        |(key, value): (&'static str, Option<String>)| Some((key, Some(value?).filter(|text| !text.is_empty())));
+    let changes: BTreeMap<_, _> = given.into_iter().filter_map(change).collect();
+    let patch = json!({ "metadata": { "annotations": changes } });
+    client::write(client, Method::PATCH, &path(namespace.of(client), &name)?, Some((MERGE_PATCH, &patch))).await?;
+    output::print(&format!("dataset.data.fluid.io/{name} annotated"))
 }
 
 fn scheme(mount: &Mount) -> &str {
@@ -138,6 +171,10 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     new.metadata.labels.clone_from(&old.metadata.labels);
     new.metadata.annotations.clone_from(&old.metadata.annotations);
     new.metadata.annotations.remove(LAST_APPLIED);
+    // Whoever renames the dataset becomes its creator, but not its owner.
+    new.metadata.annotations.extend(old.metadata.owner().map(|owner| (OWNER.to_owned(), owner.to_owned())));
+    // The request for digests has been handled, and the new dataset does not know that.
+    new.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
     let old_secret = options_secret(namespace, &name, BTreeMap::new());
     let values = old_secret.stored(client).await?;
     let secret = options_secret(namespace, &new_name, values.clone());

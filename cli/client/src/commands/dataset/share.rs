@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::args::Namespace;
 use crate::client::{self, JSON};
+use crate::commands::front_page;
 use crate::kinds::in_path;
 use crate::{objects, output};
 
@@ -135,8 +136,12 @@ pub(super) async fn share(client: &Client, arguments: Arguments) -> Result<()> {
         shares.subjects.retain(|subject| !added.contains(subject));
         shares.subjects.extend(added);
         shares.save(client).await?;
+        return output::print(&shares.summary());
     }
-    output::print(&shares.summary())
+    output::print(&shares.summary())?;
+    let about = front_page::get(client, &dataset.metadata.namespace, &arguments.name, &[]).await;
+    let Some(readers) = about.ok().and_then(|about| about.readers) else { return Ok(()) };
+    output::print(&output::plain(&format!("With their roles, these may read it: {}", front_page::readers(&readers))))
 }
 
 pub(super) async fn unshare(client: &Client, arguments: Arguments) -> Result<()> {

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 use super::common::{name_and_version, path, root, scan_now};
 use crate::args::Namespace;
 use crate::client::{self, Call, Failure, JSON};
-use crate::commands::outcome;
 use crate::commands::places::{self, AccessArgs};
 use crate::commands::times::{LISTING, explain_listed_time, explain_time};
+use crate::commands::{front_page, outcome};
 use crate::kinds::in_path;
 use crate::lines::{self, chunk};
 use crate::location::is_location;
@@ -346,7 +346,30 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
         })
     };
     lines::print(response.into_body(), &url, "diff", show).await?;
+    if differs && arguments.output == Listing::Table {
+        Box::pin(print_column_changes(client, namespace, name, &from, to.as_deref())).await?;
+    }
     Ok(differs)
+}
+
+/// Prints the columns that differ between two versions of a dataset. The hub refuses if they are of two datasets, whose
+/// columns are not compared.
+async fn print_column_changes(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    from: &str,
+    to: Option<&str>,
+) -> Result<()> {
+    let query = Vec::from_iter([("since", from), front_page::WAIT].into_iter().chain(to.map(|to| ("version", to))));
+    let Ok(about) = front_page::get(client, namespace, name, &query).await else { return Ok(()) };
+    let has_tables = about.contents.as_ref().is_some_and(|contents| !contents.tables.is_empty());
+    if has_tables && !about.column_changes_note.is_empty() {
+        let what = if about.column_changes.is_some() { "" } else { "the columns were not compared: " };
+        eprintln!("note: {what}{}", output::plain(&about.column_changes_note));
+    }
+    let changes = about.column_changes.filter(|changes| !changes.is_empty());
+    changes.map_or(Ok(()), |changes| output::print(&front_page::column_changes(&changes)))
 }
 
 /// Formats one change as `+ path`, `- path`, `R old -> path` or `~ path (size, digest)`.

@@ -1,16 +1,17 @@
 //! The summary of a dataset: where it comes from, whether its copies are current, what is wrong, and how to read it.
 
+use fluvial_kinds::about::About;
 use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
 use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home, HomeState};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
 
 use crate::commands::copy_state::{in_words, when};
-use crate::commands::outcome;
+use crate::commands::{front_page, outcome};
 use crate::output::{self, Line, Tone};
 
 /// `flag` is what a command needs to find the dataset's namespace.
-pub(super) fn summary(dataset: &Dataset, flag: &str) -> Vec<Line> {
+pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> Vec<Line> {
     let unknown = DatasetStatus::default();
     let status = dataset.status.as_ref().unwrap_or(&unknown);
     let name = format!("{}{flag}", dataset.metadata.name);
@@ -30,6 +31,7 @@ pub(super) fn summary(dataset: &Dataset, flag: &str) -> Vec<Line> {
             (!is_whole).then(|| Line::new(Tone::Faint, format!("  To list them: fluvial dataset report {name}"))),
         );
     }
+    lines.extend(about.iter().flat_map(|about| front_page::summary(about, &dataset.metadata.name, flag)));
     lines.extend(status.homes.iter().map(|home| copy(dataset, status, home)));
     lines.extend(next_steps(dataset, status, flag));
     if status.homes.is_empty() {
@@ -43,6 +45,7 @@ pub(super) fn summary(dataset: &Dataset, flag: &str) -> Vec<Line> {
     lines.extend(problems(dataset, status).iter().map(|it| Line { tone: Tone::Bad, ..Line::fact("Problem", it) }));
     if status.root.is_some() {
         lines.push(Line::fact("To read it", &format!("`fluvial ls {name}`, or `fluvial mount {name} DIRECTORY`")));
+        lines.extend(about.map(|about| Line::fact("In Python", &about.python)));
     }
     lines
 }

@@ -95,6 +95,7 @@ const LINES: &[Line] = &[
     ("POST", "{dataset}/copies?to=other", "{dataset}/copies", Open::Authorized, 404),
     ("GET", "{dataset}/versions", "{dataset}/versions", Open::Authorized, 404),
     ("DELETE", "{dataset}/versions?path=a", "{dataset}/versions", Open::Authorized, 404),
+    ("GET", "{dataset}/about", "{dataset}/about", Open::Authorized, 404),
     ("GET", "{dataset}/lineage", "{dataset}/lineage", Open::Authorized, 404),
     ("GET", "{dataset}/loss?version=1", "{dataset}/loss", Open::Authorized, 404),
     ("GET", "/apis/fluvial.io/v1alpha1/lostsources?cloud=x", "{fleet}/lostsources", Open::Authorized, 200),

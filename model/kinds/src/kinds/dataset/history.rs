@@ -185,10 +185,16 @@ impl Version {
     /// The periods in which the version was current, oldest first. The last one of the current version never ends.
     pub fn periods(&self, is_current: bool) -> impl Iterator<Item = RangeInclusive<Timestamp>> {
         // A pass may copy a state of the sources that is already past when the pass ends.
-        let last_start = self.gaps.last().map_or(self.time, |gap| gap.until);
+        let last_start = self.changed_time();
         let last_end = self.replaced_time.unwrap_or(if is_current { Timestamp::MAX } else { last_start });
         let starts = std::iter::once(self.time).chain(self.gaps.iter().map(|gap| gap.until));
         starts.zip(self.gaps.iter().map(|gap| gap.from).chain([last_end])).map(|(start, end)| start..=end)
+    }
+
+    /// When the version last became current.
+    #[must_use]
+    pub fn changed_time(&self) -> Timestamp {
+        self.gaps.last().map_or(self.time, |gap| gap.until)
     }
 
     /// The manifest of this version that has the most digests.

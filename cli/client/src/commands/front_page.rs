@@ -1,0 +1,153 @@
+//! What the hub knows about a dataset's contents, owner and readers, as `describe`, `diff` and `share` show it.
+
+use anyhow::{Context as _, Result};
+use fluvial_base::contents::changes::ColumnChange;
+use fluvial_base::contents::{Column, Contents, Table};
+use fluvial_base::text::number;
+use fluvial_kinds::about::{About, Availability, Reader};
+use fluvial_kinds::kinds::Dataset;
+use fluvial_kinds::resource::Resource as _;
+use kube::Client;
+
+use super::copy_state::when;
+use crate::client::{self, JSON};
+use crate::objects;
+use crate::output::{self, Line, Tone};
+
+/// How much of each list a summary shows.
+const TABLES: usize = 10;
+const COLUMNS: usize = 24;
+const SKIPPED: usize = 5;
+const README_LINES: usize = 12;
+const CHANGES: usize = 50;
+
+/// The query parameter with which the hub waits a little for the tables of a version that has just been scanned.
+pub(crate) const WAIT: (&str, &str) = ("wait", "3");
+
+pub(crate) async fn get(client: &Client, namespace: &str, name: &str, query: &[(&str, &str)]) -> Result<Box<About>> {
+    let url = format!("{}/about", objects::path(&Dataset::INFO, namespace, Some(name)));
+    let answer = client::get(client, &client::with_query(&url, query.iter().copied()), JSON).await?;
+    serde_json::from_value(answer).context("reading the hub's response")
+}
+
+pub(crate) fn readers(readers: &[Reader]) -> String {
+    let named = readers.iter().map(|reader| format!("{} {}", reader.kind.to_lowercase(), reader.name));
+    Vec::from_iter(named.chain(["the fleet's administrators".to_owned()])).join(", ")
+}
+
+/// `name` is the dataset's, and `flag` is what a command needs to find its namespace.
+pub(crate) fn summary(about: &About, name: &str, flag: &str) -> Vec<Line> {
+    let mut lines = Vec::new();
+    lines.extend(about.changed_time.map(|time| Line::fact("Changed", &when(time))));
+    lines.extend(about.owner.as_ref().map(|owner| Line::fact("Owner", owner)));
+    lines.extend(about.readers.as_ref().map(|all| Line::fact("Readers", &readers(all))));
+    if !matches!(about.contents_state, Availability::Described | Availability::Off) && about.version.is_some() {
+        let earlier = about.contents_version.map(|number| format!("; these are of version {number}"));
+        lines.push(Line::fact("Tables", &(about.contents_message.clone() + &earlier.unwrap_or_default())));
+    }
+    if let Some(contents) = &about.contents {
+        lines.extend(tables(contents, name));
+        lines.extend(readme(contents, name, flag));
+    }
+    lines
+}
+
+/// A further line of the fact above it.
+fn continued(text: &str) -> Line {
+    Line::plain(format!("{:12}{text}", ""))
+}
+
+fn faint(text: &str) -> Line {
+    Line::new(Tone::Faint, format!("  {text}"))
+}
+
+fn tables(contents: &Contents, name: &str) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for table in contents.tables.iter().take(TABLES) {
+        lines.push(Line::fact("Table", &table_summary(table)));
+        let mut columns: Vec<String> = table.columns.iter().take(COLUMNS).map(column).collect();
+        columns.extend((table.columns.len() > COLUMNS).then(|| format!("and {} more", table.columns.len() - COLUMNS)));
+        lines.push(continued(&columns.join(", ")));
+    }
+    if contents.tables.len() > TABLES || contents.tables.iter().any(|table| table.columns.len() > COLUMNS) {
+        let all = output::count(contents.tables.len() as u64, "table", "tables");
+        lines.push(faint(&format!(
+            "To list all columns of {all}: fluvial query \"select * from columns where dataset = '{name}'\""
+        )));
+    }
+    if contents.omitted_tables > 0 {
+        lines.push(Line::fact(
+            "Left out",
+            &format!("{}, for lack of room", output::count(contents.omitted_tables, "table", "tables")),
+        ));
+    }
+    for skipped in contents.skipped.iter().take(SKIPPED) {
+        lines.push(Line {
+            tone: Tone::Warning,
+            ..Line::fact("Not read", &format!("{}: {}", skipped.path, skipped.reason))
+        });
+    }
+    if contents.skipped_files > SKIPPED as u64 {
+        let more = output::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
+        lines.push(faint(&format!("{more} not read; the dataset's web page lists them")));
+    }
+    lines
+}
+
+fn shown_path(path: &str) -> &str {
+    if path.is_empty() { "/" } else { path }
+}
+
+fn table_summary(table: &Table) -> String {
+    let facts = [
+        Some(table.format.clone()),
+        table.files.filter(|files| *files != 1).map(|files| format!("{} files", number(files))),
+        table.partitions.map(|count| output::count(count, "partition", "partitions")),
+        table.rows.map(|rows| {
+            format!("{}{}", if table.rows_estimated { "about " } else { "" }, output::count(rows, "row", "rows"))
+        }),
+    ];
+    let note = if table.note.is_empty() { String::new() } else { format!("; {}", table.note) };
+    format!("{} ({}{note})", shown_path(&table.path), Vec::from_iter(facts.into_iter().flatten()).join(", "))
+}
+
+fn column(column: &Column) -> String {
+    let partition = match column.partition.as_ref().map(|range| (&range.first, &range.last)) {
+        Some((Some(first), Some(last))) => format!(" (partitions {first} to {last})"),
+        Some(_) => " (partitions)".to_owned(),
+        None => String::new(),
+    };
+    format!("{} {}{partition}", column.name, column.data_type)
+}
+
+/// The first lines of the README, without the metadata that a model card has above its text.
+fn readme(contents: &Contents, name: &str, flag: &str) -> Vec<Line> {
+    let Some(readme) = &contents.readme else { return Vec::new() };
+    let mut text = readme.text.lines().map(str::trim_end).filter(|line| !line.is_empty()).peekable();
+    if text.next_if_eq(&"---").is_some() {
+        text.find(|line| *line == "---");
+    }
+    let shown = |(at, line): (usize, &str)| {
+        let line = line.trim_start_matches('#').trim_start().replace("**", "");
+        let line = &line[..line.floor_char_boundary(400)];
+        if at == 0 { Line::fact("README", line) } else { continued(line) }
+    };
+    let mut lines: Vec<Line> = text.by_ref().take(README_LINES).enumerate().map(shown).collect();
+    lines.extend(text.next().map(|_| faint(&format!("To read on: fluvial dataset cat {name} {}{flag}", readme.path))));
+    lines
+}
+
+/// The changed columns, in the style of a diff of files.
+pub(crate) fn column_changes(changes: &[ColumnChange]) -> String {
+    let line = |ColumnChange { table, column, data_type, old_type }: &ColumnChange| {
+        let (mark, types) = match (old_type, data_type) {
+            (Some(old), Some(new)) => ('~', format!("{old} -> {new}")),
+            (None, new) => ('+', new.clone().unwrap_or_default()),
+            (old, None) => ('-', old.clone().unwrap_or_default()),
+        };
+        output::plain(&format!("  {mark} {column} ({types}) in {}", shown_path(table))) + "\n"
+    };
+    let more =
+        if changes.len() > CHANGES { format!("  and {} more\n", changes.len() - CHANGES) } else { String::new() };
+    format!("Columns:\n{}{more}", changes.iter().take(CHANGES).map(line).collect::<String>())
+}
