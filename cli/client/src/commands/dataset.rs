@@ -26,7 +26,7 @@ use http::Method;
 use kube::Client;
 use serde_json::json;
 
-use self::common::{RequestedScan, request_scan, wait_for_scan};
+use self::common::{RequestedScan, request_scan, wait_for_digests, wait_for_scan};
 pub(crate) use self::common::{name_and_version, options_secret, path, scan_now, scanned, totals};
 pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
@@ -100,6 +100,9 @@ pub struct Rescan {
     name: String,
     #[command(flatten)]
     namespace: Namespace,
+    /// Also read the files that have no digest, so that duplicates can be found without a copy.
+    #[arg(long)]
+    digests: bool,
     /// Do not wait for the scan.
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
@@ -229,9 +232,9 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
 
 /// Requests a scan, and waits for it unless `--no-wait` is given.
 async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
-    let Rescan { name, namespace, no_wait, timeout, .. } = arguments;
+    let Rescan { name, namespace, digests, no_wait, timeout, .. } = arguments;
     let namespace = namespace.of(client);
-    let RequestedScan { request, before } = request_scan(client, namespace, &name).await?;
+    let RequestedScan { request, before } = request_scan(client, namespace, &name, digests).await?;
     if no_wait {
         return output::print(&format!("dataset.data.fluid.io/{name} is listed again"));
     }
@@ -244,7 +247,8 @@ async fn rescan(client: &Client, arguments: Rescan) -> Result<()> {
         number if before.version_numbered(number).is_some() => format!("; version {number} again"),
         number => format!("; a new version: {number}, root {root:.12}"),
     };
-    output::print(&format!("{}{changed}", totals(&name, &after)))
+    output::print(&format!("{}{changed}", totals(&name, &after)))?;
+    if digests { Box::pin(wait_for_digests(client, namespace, &name, timeout, &request)).await } else { Ok(()) }
 }
 
 async fn free(client: &Client, namespace: &Namespace, name: &str) -> Result<()> {

@@ -66,12 +66,44 @@ pub(super) struct RequestedScan {
     pub before: Dataset,
 }
 
-/// Asks the hub to scan a dataset again, without waiting for the scan.
-pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str) -> Result<RequestedScan> {
+/// Asks the hub to scan a dataset again, and perhaps to compute its digests afterwards. It waits for neither.
+pub(super) async fn request_scan(client: &Client, namespace: &str, name: &str, digests: bool) -> Result<RequestedScan> {
     let request = jiff::Timestamp::now().to_string();
-    let patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
+    let mut patch = json!({ "metadata": { "annotations": { annotations::REQUESTED: request } } });
+    if digests {
+        patch["metadata"]["annotations"][annotations::DIGESTS_REQUESTED] = request.as_str().into();
+    }
     let before = client::write(client, Method::PATCH, &path(namespace, name)?, Some((MERGE_PATCH, &patch))).await?;
     Ok(RequestedScan { request, before: objects::decode(&before)? })
+}
+
+/// Waits until the digests for a request have been computed, and fails if some files have got none.
+pub(super) async fn wait_for_digests(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    within: Duration,
+    request: &str,
+) -> Result<()> {
+    let ended = wait::until(within, async |_| {
+        let dataset = objects::require::<Dataset>(client, namespace, name).await?;
+        let state = dataset.status.map(|status| status.contents).unwrap_or_default();
+        // Another user's later request covers this one.
+        let latest = dataset.metadata.annotations.get(annotations::DIGESTS_REQUESTED).map_or(request, String::as_str);
+        Ok(match state.digests_problem {
+            problem if state.digests_handled == latest => Check::Done(problem),
+            problem if problem.is_empty() => Check::Waiting("its files are being read".to_owned()),
+            problem => Check::Waiting(problem),
+        })
+    });
+    match ended.await? {
+        Ok(problem) if problem.is_empty() => output::print(&format!("{name}: every file has a digest")),
+        Ok(problem) => bail!("{}; run the command again for these files", output::plain(&problem)),
+        Err(_) => bail!(
+            "the files of dataset {name} were not all read within {within:?}; the agent goes on, and `fluvial dataset rescan \
+             {name} --digests` waits again"
+        ),
+    }
 }
 
 /// Scans a dataset, so that its current version matches its sources. If the scan fails, warns that the result of the
@@ -102,7 +134,7 @@ pub(crate) async fn scan_now(client: &Client, namespace: &str, name: &str) -> Re
         Err(error) if code(&error) == Some(404) => {
             let Ok(Some(_)) = objects::get::<Dataset>(client, namespace, name).await else { return Ok(()) };
             let rescan = async {
-                let request = request_scan(client, namespace, name).await?.request;
+                let request = request_scan(client, namespace, name, false).await?.request;
                 scanned(client, namespace, name, client::RESPONSE_TIMEOUT, &request).await
             };
             Box::pin(rescan).await.err().map(|error| format!("{error:#}"))
