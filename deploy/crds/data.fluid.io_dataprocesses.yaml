@@ -37,6 +37,9 @@ spec:
                     type: string
                   namespace:
                     type: string
+                    description: |-
+                      Defaults to the process's own namespace. A dataset of another namespace is mounted read-only, and must be shared
+                      with the process's creator.
                   version:
                     type: string
                     description: |-
@@ -4994,9 +4997,12 @@ spec:
               inputs:
                 type: array
                 items:
-                  description: A version of a dataset in the same namespace.
+                  description: A version of a dataset.
                   type: object
                   properties:
+                    namespace:
+                      description: The dataset's namespace, unless it is that of the object which holds this record.
+                      type: string
                     dataset:
                       type: string
                     uid:
@@ -5012,9 +5018,12 @@ spec:
               outputs:
                 type: array
                 items:
-                  description: A version of a dataset in the same namespace.
+                  description: A version of a dataset.
                   type: object
                   properties:
+                    namespace:
+                      description: The dataset's namespace, unless it is that of the object which holds this record.
+                      type: string
                     dataset:
                       type: string
                     uid:
@@ -5034,12 +5043,15 @@ spec:
                   type: object
                   properties:
                     claim:
-                      description: '`NAME` or `NAME@REF`.'
+                      description: '`[NAMESPACE/]NAME[@REF]`.'
                       type: string
                     start:
                       description: The dataset's version when the process started.
                       type: object
                       properties:
+                        namespace:
+                          description: The dataset's namespace, unless it is that of the object which holds this record.
+                          type: string
                         dataset:
                           type: string
                         uid:

@@ -46,6 +46,7 @@ pub mod reviews;
 mod scale;
 pub mod selection;
 pub mod sending;
+mod shared_inputs;
 mod shared_mounts;
 mod sql;
 mod state;

@@ -12,6 +12,7 @@ mod references;
 mod rights;
 mod roles;
 mod runtimes;
+mod shared_inputs;
 mod tables;
 mod trust;
 mod watching;

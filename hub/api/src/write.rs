@@ -40,7 +40,9 @@ use super::ownership::{self, Manager};
 use super::patch::{self, PatchError, PatchKind};
 use super::read::answer;
 use super::state::ApiState;
-use super::{as_written, creator, flow_steps, grants, identities, protobuf, restore_scope, scale, trust};
+use super::{
+    as_written, creator, flow_steps, grants, identities, protobuf, restore_scope, scale, shared_inputs, trust,
+};
 
 /// How many random characters complete a `generateName`.
 const SUFFIX: usize = 5;
@@ -164,6 +166,7 @@ async fn insert(
         grants::check(&parts.extensions, target, &object, None)?;
         flow_steps::check(&parts.extensions, info, &object, None)?;
         restore_scope::record(&parts.extensions, target, &mut object)?;
+        Box::pin(shared_inputs::record(&state.objects, &parts.extensions, info, &mut object)).await?;
         manager
             .record(&Value::Null, &Value::Null, &mut object)
             .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;

@@ -1,24 +1,92 @@
-//! ① Deletes the mounts of shared datasets that their guests are no longer allowed to have.
+//! ①③ Decides whether a job may still read a dataset of another namespace, and deletes the mounts of shared datasets that
+//! their guests are no longer allowed to have.
+//!
+//! A job's mount of such a dataset is in the dataset's namespace, and counts as a mount of the job's creator.
 //!
 //! Invariant: the roles are read after the mounts, so a mount is never checked against roles that predate it.
 
 use fluvial_base::store::KeyValue;
 use fluvial_kinds::access::{Action, ActionTarget, Policy, SHARE_PREFIX, UserInfo};
-use fluvial_kinds::kinds::{DatasetMount, RoleBinding, User, rbac};
+use fluvial_kinds::kinds::{
+    ClusterRole, ClusterRoleBinding, DataProcess, Dataset, DatasetMount, Role, RoleBinding, User, rbac,
+};
+use fluvial_kinds::meta::{ObjectMeta, SHARED_INPUTS};
 use fluvial_kinds::resource::{Kind, KindInfo, Resource as _};
+use fluvial_kinds::shared_inputs::{self, SharedInputs};
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
+use serde_json::json;
 
 use crate::delete::{Deletion, Preconditions, delete_object};
-use crate::objects::{Objects, visit_all};
+use crate::objects::{ObjectError, Objects, Stored, visit_all};
 use crate::status::ApiError;
 
 /// The annotation in which the hub records the guest who mounted a shared dataset.
 pub const MOUNTED_BY: &str = "fluvial.io/mounted-by";
 /// The annotation with the groups that the guest had when mounting, as a JSON array.
 pub const MOUNTED_BY_GROUPS: &str = "fluvial.io/mounted-by-groups";
+/// The annotation with the job of another namespace that a mount is for, as `NAMESPACE/NAME/UID`.
+const MOUNTED_FOR: &str = "fluvial.io/mounted-for";
 
-/// Deletes each guest's mount that the guest could not create now.
+/// Reads a dataset of another namespace for an operation. `None` unless the operation was admitted for this dataset,
+/// and its creator may still read the files.
+///
+/// # Errors
+/// If the store is unavailable.
+pub async fn shared_dataset(
+    objects: &Objects,
+    operation: &ObjectMeta,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Stored<Dataset>>, ObjectError> {
+    let record = SharedInputs::of(operation);
+    let is_listed = record.datasets.contains_key(&format!("{namespace}/{name}"));
+    let Some(user) = operation.creator().filter(|_| is_listed) else { return Ok(None) };
+    let mut policy = Policy::default();
+    for prefix in [
+        ClusterRole::INFO.prefix(),
+        ClusterRoleBinding::INFO.prefix(),
+        Role::INFO.namespace_prefix(namespace),
+        RoleBinding::INFO.namespace_prefix(namespace),
+    ] {
+        let pages =
+            |page: Vec<KeyValue>| page.iter().for_each(|kv| rbac::follow(&mut policy, &kv.key, Some(&kv.value)));
+        let visited = visit_all(&*objects.store, &prefix, Consistency::Stale, pages).await;
+        visited.map_err(|source| ObjectError::Store { key: prefix, source })?;
+    }
+    let stored = objects.get::<User>("", user, Consistency::Stale).await?;
+    let groups = stored.as_ref().map_or(&record.groups, |user| &user.object.spec.groups);
+    let action = Action { verb: "get", on: shared_inputs::files(namespace, name) };
+    if policy.decide(UserInfo { user, groups }, action).is_err() {
+        return Ok(None);
+    }
+    let found = objects.get::<Dataset>(namespace, name, Consistency::Stale).await?;
+    Ok(found.filter(|found| record.lists(&found.object)))
+}
+
+/// Marks a job's mount in another namespace, so that [`end_mounts`] deletes it when the share or the job is gone.
+pub fn mark_for_job(mount: &mut ObjectMeta, job: &ObjectMeta) {
+    // The dataset's namespace need not learn what else the job reads.
+    mount.annotations.remove(SHARED_INPUTS);
+    let marks = [
+        (MOUNTED_BY, job.creator().unwrap_or_default().to_owned()),
+        (MOUNTED_BY_GROUPS, json!(SharedInputs::of(job).groups).to_string()),
+        (MOUNTED_FOR, format!("{}/{}/{}", job.namespace, job.name, job.uid)),
+    ];
+    mount.annotations.extend(marks.map(|(key, value)| (key.to_owned(), value)));
+}
+
+/// Whether the job that [`MOUNTED_FOR`] names exists.
+async fn job_exists(objects: &Objects, job: &str) -> Result<bool, ApiError> {
+    let [namespace, name, uid] = job.split('/').collect::<Vec<_>>()[..] else { return Ok(false) };
+    // Only the uid is decoded, so that a job which this release cannot read does not stop the pass.
+    let stored = objects.store.get(&DataProcess::INFO.key(namespace, name), Consistency::Linearizable).await?;
+    let object = stored.and_then(|kv| serde_json::from_slice::<serde_json::Value>(&kv.value).ok());
+    Ok(object.is_some_and(|object| object["metadata"]["uid"] == uid))
+}
+
+/// Deletes each guest's mount that the guest could not create now, and each mount whose job in another namespace is
+/// gone.
 ///
 /// # Errors
 /// If the store is unavailable.
@@ -41,7 +109,14 @@ pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiErro
         let (namespace, name) = (&mount.metadata.namespace, &format!("dataset:{}", mount.spec.dataset));
         let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name };
         let groups = &groups_of(objects, user, mount).await?;
-        if policy.decide(UserInfo { user, groups }, Action { verb: "create", on }).is_ok() {
+        let allows = |verb, on| policy.decide(UserInfo { user, groups }, Action { verb, on }).is_ok();
+        let stays = match mount.metadata.annotations.get(MOUNTED_FOR) {
+            Some(job) => {
+                allows("get", shared_inputs::files(namespace, &mount.spec.dataset)) && job_exists(objects, job).await?
+            }
+            None => allows("create", on),
+        };
+        if stays {
             continue;
         }
         let preconditions = Preconditions { uid: Some(mount.metadata.uid.clone()), resource_version: None };

@@ -270,6 +270,9 @@ fn refusal(process: &DataProcess) -> Option<(Reason, String)> {
     if let Some(error) = errors.0.first() {
         return Some((Reason::Invalid, error.to_string()));
     }
+    if let Some(why) = process.pods_refusal() {
+        return Some((Reason::Invalid, why));
+    }
     if process
         .repetition()
         .is_some_and(|it| it.trigger.events.iter().any(|rule| rule.event != EventKind::SourceChanged))

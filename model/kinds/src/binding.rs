@@ -26,17 +26,27 @@ fn dataset_of<'a>(kind: &str, spec: &'a Value) -> Option<&'a str> {
     fields.iter().find_map(|field| spec.pointer(field)?.as_str()).filter(|name| !name.is_empty())
 }
 
+/// Whether a job's main dataset is in another namespace. [`crate::shared_inputs`] records the uid of such a dataset.
+fn is_shared(operation: &Value, namespace: Option<&str>) -> bool {
+    namespace.is_some_and(|namespace| !namespace.is_empty() && operation["metadata"]["namespace"] != namespace)
+}
+
 /// The names of the datasets that an operation is bound to. For a flow, these are the names that are known before any
 /// step has run.
 #[must_use]
 pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
     if kind != DataFlow::INFO.kind {
-        return dataset_of(kind, &operation["spec"]).map(str::to_owned).into_iter().collect();
+        let is_own = !is_shared(operation, operation["spec"]["dataset"]["namespace"].as_str());
+        return dataset_of(kind, &operation["spec"]).filter(|_| is_own).map(str::to_owned).into_iter().collect();
     }
     let Ok(flow) = DataFlow::from_value(operation) else { return BTreeSet::new() };
     let lookup = |reference: &str| flow.spec.parameters.get(reference.strip_prefix("parameters.")?).cloned();
     let named = flow.spec.steps.iter().filter_map(|step| {
         let spec = Value::Object(step.spec.0.clone());
+        let namespace = spec["dataset"]["namespace"].as_str().unwrap_or_default();
+        if is_shared(operation, Some(&crate::substitution::fill_text(namespace, &lookup).ok()?)) {
+            return None;
+        }
         crate::substitution::fill_text(dataset_of(step.kind.kind().info.kind, &spec)?, &lookup).ok()
     });
     named.filter(|name| name.len() <= crate::names::MAX_SUBDOMAIN).collect()

@@ -37,6 +37,7 @@ pub mod rule_change;
 pub mod schema;
 pub mod search;
 pub mod selector;
+pub mod shared_inputs;
 pub mod source_warnings;
 pub mod substitution;
 pub mod tolerant;

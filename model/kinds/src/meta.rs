@@ -18,8 +18,10 @@ pub const RESTORE_SCOPE: &str = "fluvial.io/restore-scope";
 /// The annotation in which the hub records whether an administrator created an object that runs programs or names
 /// places: `true` or `false`.
 pub const TRUSTED: &str = "fluvial.io/trusted";
+/// The annotation in which the hub records the datasets of other namespaces that a job or a flow was admitted to read.
+pub const SHARED_INPUTS: &str = "fluvial.io/shared-inputs";
 /// What the hub records of an object's creator. Clients cannot set, change or remove these annotations.
-pub const OF_CREATOR: [&str; 3] = [CREATOR, RESTORE_SCOPE, TRUSTED];
+pub const OF_CREATOR: [&str; 4] = [CREATOR, RESTORE_SCOPE, SHARED_INPUTS, TRUSTED];
 /// The labels, or label prefixes, by which deployment tools find and prune the objects that they have applied.
 const TRACKING_LABELS: [&str; 15] = [
     "app.kubernetes.io/instance",

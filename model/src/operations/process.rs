@@ -3,7 +3,7 @@
 //! Pending → Executing → Complete, Failed or Cancelled. The cluster is chosen once: the named one, or the one that has
 //! the dataset or can get it soonest ([`crate::routing::ranking`]). On a host, the dataset is first mounted through a
 //! DatasetMount owned by the operation. On Kubernetes, pods use a volume, provided by a Placement or the cluster's own
-//! runtime.
+//! runtime. A dataset of another namespace is mounted in that namespace, and only on a host ([`shared`]).
 //!
 //! Invariants: the work is assigned to one cluster and only its agent's report ends it, so nothing runs twice; finished
 //! work stays assigned, because the agent keeps the log only that long; a final phase never changes.
@@ -11,6 +11,7 @@
 mod environment;
 mod inputs;
 mod results;
+mod shared;
 mod volumes;
 
 /// How long a process waits for a dataset that does not exist to be created.
@@ -23,6 +24,7 @@ pub use self::inputs::Inputs;
 use self::inputs::runs_jobs_on_hosts;
 use self::results::Results;
 pub use self::results::version_change;
+use self::shared::Loss;
 use self::volumes::Unresolved;
 use crate::datasets::unlisted;
 use crate::kinds::dataprocess::{ClaimedDataset, VolumeMode};
@@ -38,12 +40,22 @@ use crate::routing::ranking::Candidate;
 use crate::tenancy::lending;
 use crate::tenancy::residency::Scope;
 
+/// A mount that a process needs on a host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobMount {
+    /// The position among the process's datasets. The main dataset has 0.
+    pub number: usize,
+    /// The namespace of the dataset, and so of the mount.
+    pub namespace: String,
+    pub spec: DatasetMountSpec,
+}
+
 /// The desired state after this step.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
     pub status: DataProcessStatus,
     /// The desired mounts, the main dataset's first.
-    pub mounts: Vec<DatasetMountSpec>,
+    pub mounts: Vec<JobMount>,
     /// The desired assignment and its cluster.
     pub assignment: Option<(String, ProcessWork)>,
     /// The datasets whose status may have changed: written in the same transaction.
@@ -98,6 +110,9 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {
         return Plan { status, ..Plan::default() };
     }
+    if let Some(Loss { reason, message }) = shared::first_loss(inputs, "") {
+        return fail(status, reason, &message);
+    }
     let Some(dataset) = inputs.dataset() else {
         return fail(status, Reason::DatasetNotFound, &format!("there is no dataset {}", spec.dataset.name));
     };
@@ -108,8 +123,9 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if known.root.is_none() {
         return wait(status, unlisted::waiting_message(&known));
     }
-    // Waiting would not help: a Secret never leaves its cluster.
-    if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(|named| read_only_refusal(inputs, named)) {
+    // Waiting would not help: a Secret never leaves its cluster, and pods never mount another namespace's dataset.
+    let lasting = |named| shared::pods_refusal(inputs, named).or_else(|| read_only_refusal(inputs, named));
+    if let Some(why) = inputs.clusters.get(&spec.cluster).and_then(lasting) {
         return fail(status, Reason::Invalid, &why);
     }
     let mut refused = Vec::new();
@@ -153,6 +169,9 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
 /// Why a cluster cannot run the process; `None` if it can.
 fn refusal(inputs: &Inputs<'_>, candidate: &Candidate) -> Option<String> {
     let cluster = inputs.clusters.get(&candidate.cluster)?;
+    if let Some(why) = shared::refusal(inputs, cluster) {
+        return Some(why);
+    }
     if !candidate.fits {
         return Some(candidate.reasons.join("; "));
     }
@@ -198,34 +217,34 @@ fn identity_refusal(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
 fn place(inputs: &Inputs<'_>, status: DataProcessStatus) -> Plan {
     let cluster = status.operation.executor.clone();
     if inputs.clusters.get(&cluster).is_none_or(runs_jobs_on_hosts) {
-        return Plan { mounts: mounts(inputs.operation, &status, &cluster), status, ..Plan::default() };
+        return Plan { mounts: mounts(inputs, &status, &cluster), status, ..Plan::default() };
     }
     assign(inputs, status, cluster, &[])
 }
 
-/// The mounts that the process needs on a host.
-fn mounts(operation: &DataProcess, status: &DataProcessStatus, cluster: &str) -> Vec<DatasetMountSpec> {
-    let directory = format!("{JOB_MOUNTS}/{}", operation.metadata.uid);
-    let mount = |dataset: &str, directory: String, read_only| DatasetMountSpec {
-        dataset: dataset.to_owned(),
-        cluster: cluster.to_owned(),
-        directory,
-        read_only,
-        ..DatasetMountSpec::default()
+/// The mounts that the process needs on a host, without those that it must no longer have.
+fn mounts(inputs: &Inputs<'_>, status: &DataProcessStatus, cluster: &str) -> Vec<JobMount> {
+    let metadata = &inputs.operation.metadata;
+    let mount = |(number, claim): (usize, &ClaimedDataset)| {
+        let (namespace, name) = claim.shared().unwrap_or((&metadata.namespace, &claim.dataset));
+        let suffix = number.checked_sub(1).map(|other| format!(".{other}")).unwrap_or_default();
+        let pinned = status.volumes.get(number).filter(|volume| volume.mode == VolumeMode::Pinned);
+        let spec = DatasetMountSpec {
+            dataset: name.to_owned(),
+            version: pinned.map(|volume| volume.start.version.to_string()).unwrap_or_default(),
+            cluster: cluster.to_owned(),
+            directory: format!("{JOB_MOUNTS}/{}{suffix}", metadata.uid),
+            read_only: claim.read_only,
+            ..DatasetMountSpec::default()
+        };
+        JobMount { number, namespace: namespace.to_owned(), spec }
     };
-    let claims = operation.spec.claims();
-    let others = claims.iter().enumerate();
-    let others = others.map(|(number, claim)| mount(&claim.dataset, format!("{directory}.{number}"), claim.read_only));
-    let mut all: Vec<_> =
-        [mount(&operation.spec.dataset.name, directory.clone(), false)].into_iter().chain(others).collect();
-    for (mount, volume) in all.iter_mut().zip(&status.volumes).filter(|(_, it)| it.mode == VolumeMode::Pinned) {
-        mount.version = volume.start.version.to_string();
-    }
-    all
+    let claims = inputs.operation.all_claims();
+    claims.iter().enumerate().filter(|(_, claim)| shared::loss(inputs, claim, cluster).is_none()).map(mount).collect()
 }
 
 /// Assigns the work to a cluster. `mounts` are the host mounts, in order.
-fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, mounts: &[DatasetMountSpec]) -> Plan {
+fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, mounts: &[JobMount]) -> Plan {
     let Some(dataset) = inputs.dataset() else {
         return finish(inputs, status, OperationPhase::Failed, Reason::DatasetNotFound, "the dataset was deleted");
     };
@@ -233,7 +252,8 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
     let claimed: &[_] = if mounts.is_empty() { &status.volumes } else { &[] };
     let work = ProcessWork {
         dataset: DatasetKey {
-            namespace: dataset.metadata.namespace.clone(),
+            // The agent confines the job to this namespace, so it is the job's even if the dataset is in another one.
+            namespace: metadata.namespace.clone(),
             name: dataset.metadata.name.clone(),
             uid: dataset.metadata.uid.clone(),
         },
@@ -251,19 +271,19 @@ fn assign(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: String, m
         confined: metadata.trusted() == Some(false),
         versions: volumes::pinned_claims(claimed),
         datasets: claimed.iter().map(|volume| (volume.start.dataset.clone(), volume.start.uid.clone())).collect(),
-        directory: mounts.first().map(|mount| mount.directory.clone()).unwrap_or_default(),
-        others: spec.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
+        directory: mounts.first().map(|mount| mount.spec.directory.clone()).unwrap_or_default(),
+        others: inputs.operation.claims().into_iter().zip(mounts.iter().skip(1)).map(shown).collect(),
     };
-    for volume in &mut status.volumes {
+    for volume in status.volumes.iter_mut().filter(|volume| volume.start.namespace.is_empty()) {
         volume.write_token = inputs.write_tokens.get(&volume.start.dataset).cloned();
     }
     status.operation.reason = Reason::Starting;
     Plan { status, mounts: mounts.to_vec(), assignment: Some((cluster, work)), ..Plan::default() }
 }
 
-fn shown((claim, mount): (ClaimedDataset, &DatasetMountSpec)) -> ProcessMount {
+fn shown((claim, mount): (ClaimedDataset, &JobMount)) -> ProcessMount {
     let ClaimedDataset { mount_path, sub_path, .. } = claim;
-    ProcessMount { directory: mount.directory.clone(), mount_path, sub_path }
+    ProcessMount { directory: mount.spec.directory.clone(), mount_path, sub_path }
 }
 
 /// Handles a process whose datasets are being mounted on the chosen host.
@@ -276,12 +296,24 @@ fn mounting(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if let Some(why) = identity_refusal(inputs, &cluster) {
         return finish(inputs, status, OperationPhase::Failed, Reason::IdentityNotLent, &why);
     }
-    let wanted = mounts(inputs.operation, &status, &cluster);
+    if let Some(Loss { reason, message }) = shared::first_loss(inputs, &cluster) {
+        return finish(inputs, status, OperationPhase::Failed, reason, &message);
+    }
+    if let Some(why) = inputs.clusters.get(&cluster).and_then(|chosen| shared::pods_refusal(inputs, chosen)) {
+        return finish(inputs, status, OperationPhase::Failed, Reason::Invalid, &why);
+    }
+    let wanted = mounts(inputs, &status, &cluster);
     let current = |spec: &DatasetMountSpec| {
         let mount = inputs.mounts.iter().find(|mount| mount.spec.directory == spec.directory);
         mount.and_then(|mount| mount.status.clone()).unwrap_or_default()
     };
-    let all: Vec<_> = wanted.iter().map(|spec| (&spec.dataset, current(spec))).collect();
+    let all: Vec<_> = inputs
+        .operation
+        .all_claims()
+        .into_iter()
+        .zip(&wanted)
+        .map(|(claim, mount)| (claim.dataset, current(&mount.spec)))
+        .collect();
     let is_overdue = status.operation.started_time.is_some_and(|time| inputs.now.duration_since(time) > DATASET_WAIT);
     let has_failed = |mount: &DatasetMountStatus| {
         mount.phase == DatasetMountPhase::Failed || (is_overdue && mount.effective_reason() == Reason::DatasetNotFound)
@@ -308,10 +340,12 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
     }
     let report = inputs.report.cloned().unwrap_or_default();
     status.result.clone_from(&report.result);
-    let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs.operation, &status, cluster) };
+    let mounts = if work.directory.is_empty() { Vec::new() } else { mounts(inputs, &status, cluster) };
+    // A job that was seen to exit before it lost a dataset has read all that it needed.
+    let loss = shared::first_loss(inputs, cluster).filter(|_| status.exited_time.is_none());
     match report.phase {
         ProcessPhase::Done | ProcessPhase::Stopped | ProcessPhase::Failed => {
-            return exited(inputs, status, &report, mounts, stop);
+            return exited(inputs, status, &report, mounts, stop, loss);
         }
         ProcessPhase::Running => {
             status.operation.record_progress(Reason::Running, &Progress::default(), report.problem.as_ref());
@@ -324,6 +358,10 @@ fn running(inputs: &Inputs<'_>, mut status: DataProcessStatus, cluster: &str, wo
                 status.operation.message = if report.message.is_empty() { silent } else { report.message };
             }
         }
+    }
+    let stop = stop || loss.is_some();
+    if let Some(loss) = loss {
+        status.operation.message = loss.message;
     }
     if stop {
         status.operation.reason = Reason::Cancelling;
@@ -339,10 +377,14 @@ fn exited(
     inputs: &Inputs<'_>,
     mut status: DataProcessStatus,
     report: &ProcessReport,
-    mounts: Vec<DatasetMountSpec>,
+    mounts: Vec<JobMount>,
     stop: bool,
+    loss: Option<Loss>,
 ) -> Plan {
     let Results { datasets, waits_for, failure, warnings } = results::collect(inputs, &mut status, !mounts.is_empty());
+    if let Some(Loss { reason, message }) = loss.filter(|_| !stop) {
+        return Plan { datasets, ..finish(inputs, status, OperationPhase::Failed, reason, &message) };
+    }
     let (phase, reason, message) = match (report.phase, waits_for, failure) {
         (ProcessPhase::Stopped, ..) => (OperationPhase::Cancelled, Reason::Cancelled, report.message.clone()),
         (_, Some(_), _) if stop => {

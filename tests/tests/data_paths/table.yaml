@@ -337,7 +337,7 @@ rows:
     create: [*with-link, { kind: DataProcess, spec: { dataset: $X, processor: *reader } }]
     own: { name: $NAME, mountPath: $DIR/a/input, subPath: data }
     others:
-      - [{ namespace: team-b, name: payroll, mountPath: $DIR/a/input }, own namespace]
+      - [{ namespace: team-b, name: payroll, mountPath: $DIR/a/input }, may not read dataset]
       - [{ name: $NAME, mountPath: $DIR/a/input, subPath: ../../b/payroll }, *invalid]
       - [{ name: $NAME, mountPath: $DIR/a/input, subPath: link }, subPath]
   - name: job-mount-path

@@ -59,9 +59,12 @@ async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) 
     let mut errors = FieldErrors::default();
     if is::<DataProcess>(info) {
         let process = DataProcess::from_value(object)?;
-        let (namespace, name) = (&process.metadata.namespace, &process.spec.dataset.name);
-        let at = Path::root("spec").key("dataset").key("name");
-        require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
+        let (namespace, name) = process.dataset();
+        // The error would list the datasets of another namespace. The API looks there only for a caller with the right.
+        if namespace == process.metadata.namespace {
+            let at = Path::root("spec").key("dataset").key("name");
+            require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;
+        }
     } else {
         match Box::pin(require_all(objects, info, object)).await {
             Err(AdmissionError::Invalid(found)) if only_missing(&found) => errors = found,

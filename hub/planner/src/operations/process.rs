@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Stored};
+use fluvial_hub_core::shares;
 use fluvial_model::datasets::dataset_controller::cache_status;
 use fluvial_model::kinds::cachelocation::CacheLocationSpec;
 use fluvial_model::kinds::{
-    CacheLocation, ClusterChoice, DataProcess, Dataset, DatasetMount, DatasetMountSpec, Operation as _, OperationKind,
+    CacheLocation, ClusterChoice, DataProcess, Dataset, DatasetMount, Operation as _, OperationKind,
 };
 use fluvial_model::meta::OwnerReference;
-use fluvial_model::operations::process::{self, Inputs};
+use fluvial_model::operations::process::{self, Inputs, JobMount};
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::report::{ProcessPhase, Report};
 use fluvial_model::resource::Resource as _;
@@ -20,27 +21,31 @@ use fluvial_raft::Consistency;
 use super::dependencies;
 use super::handler::{Handler, Plan};
 use crate::context::PlannerContext;
-use crate::informer::{DatasetName, Dependent, InformerCache, assignments};
+use crate::informer::{DatasetName, Dependent, InformerCache, Revisioned, assignments};
 use crate::openlineage;
 
 impl Handler for DataProcess {
     fn dependent(&self) -> Option<Dependent> {
         let inputs = self.status.as_ref()?.inputs.iter();
-        Some(Dependent::Inputs(
-            inputs.map(|input| DatasetName::new(&self.metadata.namespace, &input.dataset)).collect(),
-        ))
+        let names = inputs.map(|input| {
+            let namespace = if input.namespace.is_empty() { &self.metadata.namespace } else { &input.namespace };
+            DatasetName::new(namespace, &input.dataset)
+        });
+        Some(Dependent::Inputs(names.collect()))
     }
 
     async fn plan(&self, context: &PlannerContext, informer: &InformerCache) -> Result<Plan<Self>, ObjectError> {
         let assigned = assignments!(informer, &self.metadata.uid, Process).next();
         let report = assigned.as_ref().and_then(|assigned| assigned.report);
-        // While an agent runs the process, no decision depends on the datasets, so they are not read.
+        let mounts = mounts_of(informer, self);
+        // While an agent runs the process, no decision depends on the datasets, so they are not read. The end of a share
+        // shows as a missing mount.
         let is_running = assigned.is_some()
             && report.is_none_or(|it| matches!(it.phase, ProcessPhase::Waiting | ProcessPhase::Running));
-        let stored =
-            if is_running || self.phase().is_final() { BTreeMap::new() } else { datasets(context, self).await? };
+        let is_settled = self.phase().is_final() || (is_running && !lacks_shared_mount(informer, self));
+        let Named { stored, unshared } = if is_settled { Named::default() } else { datasets(context, self).await? };
         let datasets: BTreeMap<_, _> = stored.iter().map(|(name, it)| (name.clone(), it.object.clone())).collect();
-        let dataset = if assigned.is_none() { datasets.get(&self.spec.dataset.name) } else { None };
+        let dataset = if assigned.is_none() { datasets.get(&self.main_claim().dataset) } else { None };
         let cached = datasets.iter().flat_map(|(name, dataset)| {
             informer.dataset_work.caches(&dataset.metadata).map(|cache| (name.clone(), cache.cluster.to_owned()))
         });
@@ -62,14 +67,12 @@ impl Handler for DataProcess {
                 caches: &caches,
             })
         });
-        let prefix = mount_name(self, 0);
-        let from = informer.mounts.range((self.metadata.namespace.clone(), prefix.clone())..);
-        let mounts: Vec<_> = from.take_while(|((_, name), _)| name.starts_with(&prefix)).map(|(_, at)| at).collect();
-        let tokens =
-            if is_running { BTreeMap::new() } else { write_tokens(informer, mounts.iter().map(|at| &at.value)) };
+        let own = mounts.iter().map(|at| &at.value).filter(|mount| mount.metadata.namespace == self.metadata.namespace);
+        let tokens = if is_running { BTreeMap::new() } else { write_tokens(informer, own) };
         let mut next = process::step(&Inputs {
             operation: self,
             datasets: &datasets,
+            unshared: &unshared,
             clusters: &informer.clusters,
             grants: &informer.registry.grants,
             storages: &informer.storages,
@@ -91,15 +94,18 @@ impl Handler for DataProcess {
         }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Process);
-        for (number, spec) in next.mounts.iter().enumerate() {
-            if !mounts.iter().any(|at| at.value.spec == *spec) {
-                plan.change.put(context, &mount_of(context, self, number, spec.clone()), None)?;
+        let is = |mount: &DatasetMount, wanted: &JobMount| {
+            mount.metadata.namespace == wanted.namespace && mount.spec == wanted.spec
+        };
+        for wanted in next.mounts.iter().filter(|wanted| !mounts.iter().any(|at| is(&at.value, wanted))) {
+            if let Some(mount) = mount_of(context, self, wanted, &datasets) {
+                plan.change.put(context, &mount, None)?;
             }
         }
-        for at in mounts.iter().filter(|at| !next.mounts.contains(&at.value.spec)) {
+        for at in mounts.iter().filter(|at| !next.mounts.iter().any(|wanted| is(&at.value, wanted))) {
             plan.change.delete(at.value.key(), at.revision);
         }
-        for dataset in &next.datasets {
+        for dataset in next.datasets.iter().filter(|dataset| dataset.metadata.namespace == self.metadata.namespace) {
             if let Some(before) = stored.get(&dataset.metadata.name).filter(|before| before.object != *dataset) {
                 plan.change.put(context, dataset, Some(before.revision))?;
             }
@@ -109,19 +115,55 @@ impl Handler for DataProcess {
     }
 }
 
-/// Reads the datasets that a process names.
-async fn datasets(
-    context: &PlannerContext,
-    process: &DataProcess,
-) -> Result<BTreeMap<String, Stored<Dataset>>, ObjectError> {
-    let claimed = process.spec.claims().into_iter().map(|claim| claim.dataset);
-    let names: BTreeSet<String> = claimed.chain([process.spec.dataset.name.clone()]).collect();
-    let mut found = BTreeMap::new();
-    for name in names {
-        let stored = context.objects.get::<Dataset>(&process.metadata.namespace, &name, Consistency::Stale).await?;
-        found.extend(stored.map(|stored| (name, stored)));
+/// The datasets that a process names, as in [`Inputs`].
+#[derive(Default)]
+struct Named {
+    stored: BTreeMap<String, Stored<Dataset>>,
+    unshared: BTreeSet<String>,
+}
+
+/// Reads the datasets that a process names and may read.
+async fn datasets(context: &PlannerContext, process: &DataProcess) -> Result<Named, ObjectError> {
+    let claims: BTreeMap<_, _> = process.all_claims().into_iter().map(|claim| (claim.dataset.clone(), claim)).collect();
+    let mut named = Named::default();
+    for (key, claim) in claims {
+        let stored = match claim.shared() {
+            Some((namespace, name)) => {
+                Box::pin(shares::shared_dataset(&context.objects, &process.metadata, namespace, name)).await?
+            }
+            None => context.objects.get::<Dataset>(&process.metadata.namespace, &key, Consistency::Stale).await?,
+        };
+        if let Some(stored) = stored {
+            named.stored.insert(key, stored);
+        } else if claim.shared().is_some() {
+            named.unshared.insert(key);
+        }
     }
-    Ok(found)
+    Ok(named)
+}
+
+/// The mounts of a process, in its own namespace and in those of its shared datasets.
+fn mounts_of<'a>(informer: &'a InformerCache, process: &DataProcess) -> Vec<&'a Revisioned<DatasetMount>> {
+    let claims = process.all_claims();
+    let others = claims.iter().filter_map(|claim| Some(claim.shared()?.0));
+    let namespaces: BTreeSet<&str> = others.chain([process.metadata.namespace.as_str()]).collect();
+    let prefix = mount_name(process, 0);
+    let mut found = Vec::new();
+    for namespace in namespaces {
+        let from = informer.mounts.range((namespace.to_owned(), prefix.clone())..);
+        found.extend(from.take_while(|(key, _)| key.0 == namespace && key.1.starts_with(&prefix)).map(|(_, at)| at));
+    }
+    found
+}
+
+/// Whether one of the process's mounts in other namespaces is missing or being deleted.
+fn lacks_shared_mount(informer: &InformerCache, process: &DataProcess) -> bool {
+    process.all_claims().iter().enumerate().any(|(number, claim)| {
+        claim.shared().is_some_and(|(namespace, _)| {
+            let mount = informer.mounts.get(&(namespace.to_owned(), mount_name(process, number)));
+            mount.is_none_or(|at| at.value.metadata.deletion_timestamp.is_some())
+        })
+    })
 }
 
 /// For each dataset, a token that changes with every write through these mounts.
@@ -159,10 +201,23 @@ fn mount_name(operation: &DataProcess, number: usize) -> String {
     if number == 0 { name } else { format!("{name}-{number}") }
 }
 
-fn mount_of(context: &PlannerContext, operation: &DataProcess, number: usize, spec: DatasetMountSpec) -> DatasetMount {
-    let mut mount = DatasetMount::new(&operation.metadata.namespace, &mount_name(operation, number), spec);
+/// The object for a mount. One in another namespace is made only if its dataset is among `datasets`, which proves that
+/// the creator's right was checked in this step.
+fn mount_of(
+    context: &PlannerContext,
+    operation: &DataProcess,
+    wanted: &JobMount,
+    datasets: &BTreeMap<String, Dataset>,
+) -> Option<DatasetMount> {
+    let mut mount = DatasetMount::new(&wanted.namespace, &mount_name(operation, wanted.number), wanted.spec.clone());
     begin(&mut mount.metadata, context.clock.now());
     mount.metadata.inherit_creator(&operation.metadata);
     mount.metadata.owner_references = vec![OwnerReference { controller: Some(true), ..operation.as_owner() }];
-    mount
+    if wanted.namespace != operation.metadata.namespace {
+        let dataset = datasets.get(&format!("{}/{}", wanted.namespace, wanted.spec.dataset))?;
+        // With its dataset as an owner, the mount never shows a later dataset of the same name.
+        mount.metadata.owner_references.push(dataset.as_owner());
+        shares::mark_for_job(&mut mount.metadata, &operation.metadata);
+    }
+    Some(mount)
 }

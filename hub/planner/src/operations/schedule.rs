@@ -6,6 +6,7 @@
 use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::{ObjectError, Objects};
+use fluvial_hub_core::shares;
 use fluvial_model::kinds::trigger::Repetition;
 use fluvial_model::kinds::{ClusterState, Dataset, EventKind, EventRule, OperationPhase, Recurring, SourceHook};
 use fluvial_model::locations::{CONTINUES, UMASK};
@@ -146,6 +147,9 @@ async fn events<O: Recurring>(
     for (number, rule) in repetition.trigger.events.iter().enumerate() {
         let seen = seen.and_then(|seen| seen.get(number)).map(String::as_str).unwrap_or_default();
         events.push(match rule.event {
+            EventKind::CacheBelow | EventKind::SourceChanged if is_unshared(&context.objects, operation).await? => {
+                seen.to_owned()
+            }
             EventKind::ClusterReady => last_transition(informer, rule, ClusterState::Ready, seen),
             EventKind::ClusterLost => last_transition(informer, rule, ClusterState::Unreachable, seen),
             EventKind::CacheBelow => below(informer, rule, operation.dataset_of()),
@@ -157,6 +161,15 @@ async fn events<O: Recurring>(
         });
     }
     Ok(events)
+}
+
+/// Whether an operation works on a dataset of another namespace that it may no longer read, and so must not observe.
+async fn is_unshared<O: Recurring>(objects: &Objects, operation: &O) -> Result<bool, ObjectError> {
+    let (namespace, name) = operation.dataset_of();
+    if namespace == operation.meta().namespace {
+        return Ok(false);
+    }
+    Ok(Box::pin(shares::shared_dataset(objects, operation.meta(), namespace, name)).await?.is_none())
 }
 
 /// The root of the current version of the dataset that an operation works on.

@@ -214,9 +214,11 @@ pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
 }
 
 pub(super) fn of_process(process: &DataProcess) -> Vec<Row> {
-    let details = Details { dataset: &process.spec.dataset.name, from: executor(process), ..Details::default() };
+    let claim = process.main_claim();
+    let details = Details { dataset: &claim.dataset, from: executor(process), ..Details::default() };
     let Some(status) = &process.status else { return of_operation(process, &details) };
-    let read = status.inputs.iter().find(|input| input.dataset == details.dataset);
+    let (namespace, name) = claim.shared().unwrap_or(("", &claim.dataset));
+    let read = status.inputs.iter().find(|input| input.namespace == namespace && input.dataset == name);
     let (version, root) = read.map(|input| (input.version, input.root.as_str())).unzip();
     let details = Details { version, root, inputs: &status.inputs, outputs: &status.outputs, ..details };
     let mut rows = of_operation(process, &details);

@@ -62,6 +62,8 @@ pub struct DataProcessSpec {
 #[serde(rename_all = "camelCase")]
 pub struct MountedDataset {
     pub name: String,
+    /// Defaults to the process's own namespace. A dataset of another namespace is mounted read-only, and must be shared
+    /// with the process's creator.
     pub namespace: Option<String>,
     /// The number, tag or root of a version to mount read-only. Defaults to the version that is current when the
     /// process starts.
@@ -73,12 +75,30 @@ pub struct MountedDataset {
 /// An additional dataset and its mount path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClaimedDataset {
+    /// `NAME`, or `NAMESPACE/NAME` for a dataset of another namespace.
     pub dataset: String,
     /// The version that is named after the `@` in the claim's name.
     pub version: Option<String>,
     pub mount_path: String,
     pub sub_path: String,
     pub read_only: bool,
+}
+
+impl ClaimedDataset {
+    /// The namespace and name of a dataset that is named with its namespace.
+    #[must_use]
+    pub fn shared(&self) -> Option<(&str, &str)> {
+        self.dataset.split_once('/')
+    }
+
+    /// Why `NAMESPACE/NAME` cannot be a dataset.
+    #[must_use]
+    pub fn name_problem(&self) -> Option<String> {
+        let (namespace, name) = self.shared()?;
+        let of_namespace = NameRule::Dns1123Label.problem(namespace).map(|problem| format!("NAMESPACE {problem}"));
+        let problem = of_namespace.or_else(|| Some(format!("NAME {}", NameRule::Dns1035Label.problem(name)?)))?;
+        Some(format!("must be NAME or NAMESPACE/NAME, where {problem}"))
+    }
 }
 
 /// Either a job or a script.
@@ -158,7 +178,7 @@ pub struct DataProcessStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JobVolume {
-    /// `NAME` or `NAME@REF`.
+    /// `[NAMESPACE/]NAME[@REF]`.
     pub claim: String,
     /// The dataset's version when the process started.
     pub start: VersionId,
@@ -191,6 +211,71 @@ impl DataProcess {
         let namespace = named.namespace.as_deref().filter(|namespace| !namespace.is_empty());
         (namespace.unwrap_or(&self.metadata.namespace), &named.name)
     }
+
+    /// The process's main dataset, in the same form as its additional datasets.
+    #[must_use]
+    pub fn main_claim(&self) -> ClaimedDataset {
+        let (namespace, name) = self.dataset();
+        let claim = self.spec.own_claim();
+        if namespace == self.metadata.namespace {
+            return claim;
+        }
+        ClaimedDataset { dataset: format!("{namespace}/{name}"), read_only: true, ..claim }
+    }
+
+    /// The additional datasets. Only those of other namespaces keep the namespace in their names, and they are
+    /// read-only.
+    #[must_use]
+    pub fn claims(&self) -> Vec<ClaimedDataset> {
+        let resolve = |claim: ClaimedDataset| match claim.shared() {
+            Some((namespace, name)) if namespace == self.metadata.namespace && !name.contains('/') => {
+                ClaimedDataset { dataset: name.to_owned(), ..claim }
+            }
+            Some(_) => ClaimedDataset { read_only: true, ..claim },
+            None => claim,
+        };
+        self.spec.claims().into_iter().map(resolve).collect()
+    }
+
+    /// The main dataset, followed by the additional ones.
+    #[must_use]
+    pub fn all_claims(&self) -> Vec<ClaimedDataset> {
+        [self.main_claim()].into_iter().chain(self.claims()).collect()
+    }
+
+    /// Why the process cannot run in pods, whose claims are all in one namespace.
+    #[must_use]
+    pub fn pods_refusal(&self) -> Option<String> {
+        let mut claims = [self.main_claim()].into_iter().chain(self.spec.claims());
+        let claim = claims.find(|claim| claim.shared().is_some())?;
+        let (namespace, name) = claim.shared()?;
+        let advice = if namespace == self.metadata.namespace {
+            format!("name it {name}")
+        } else {
+            format!(
+                "run the job on a host through the hub, or create it in the Kubernetes cluster, over a Dataset there \
+                 whose mount is dataset://{namespace}/{name}"
+            )
+        };
+        Some(format!("a job in pods cannot mount a dataset by its namespace, as in {namespace}/{name}: {advice}"))
+    }
+
+    /// Checks the names of the datasets that are given with a namespace.
+    fn check_names(&self, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        let main = self.main_claim();
+        if self.spec.dataset.name.contains('/') {
+            let why = "must not contain '/': put the namespace into spec.dataset.namespace";
+            errors.invalid(&spec.key("dataset").key("name"), &self.spec.dataset.name, why);
+        } else if let Some(problem) = main.name_problem() {
+            errors.invalid(&spec.key("dataset"), &main.dataset, problem);
+        }
+        for claim in self.spec.claims() {
+            if let Some(problem) = claim.name_problem() {
+                errors.invalid(&spec.key("processor"), &claim.dataset, problem);
+            }
+        }
+    }
 }
 
 impl DataProcessSpec {
@@ -207,7 +292,8 @@ impl DataProcessSpec {
         self.retries.unwrap_or(if again { RETRIES } else { 0 })
     }
 
-    /// The additional datasets that the process mounts, through PVCs named after them.
+    /// The additional datasets that the process mounts, through PVCs named after them. The names are as they are written;
+    /// [`DataProcess::claims`] resolves their namespaces.
     #[must_use]
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let list = |of: Option<&Value>| of.and_then(Value::as_array).cloned().unwrap_or_default();
@@ -240,9 +326,8 @@ impl DataProcessSpec {
         mounts.iter().filter_map(seen).collect()
     }
 
-    /// The job's main dataset, in the same form as its additional datasets.
-    #[must_use]
-    pub fn own_claim(&self) -> ClaimedDataset {
+    /// The job's main dataset, without its namespace.
+    fn own_claim(&self) -> ClaimedDataset {
         ClaimedDataset {
             dataset: self.dataset.name.clone(),
             version: self.dataset.version.clone(),
@@ -347,11 +432,10 @@ impl Resource for DataProcess {
     common_spec::unknown_flattened!(DataProcessSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        let spec = Path::root("spec");
         self.spec.check(errors);
-        if self.dataset().0 != self.metadata.namespace {
-            let at = spec.key("dataset").key("namespace");
-            errors.invalid(&at, self.dataset().0, "must be the operation's own namespace");
+        // A stored process keeps its datasets, and must remain possible to cancel.
+        if old.is_none() {
+            self.check_names(errors);
         }
         operation::check_run_after(OperationKind::DataProcess, &self.metadata, self.spec.run_after.as_ref(), errors);
         let when =
@@ -394,7 +478,8 @@ mod tests {
             (json!({ "name": "d", "mountPath": "/" }), script.clone(), "spec.dataset.mountPath"),
             (json!({ "name": "d", "mountPath": "/a/../b" }), script.clone(), "spec.dataset.mountPath"),
             (json!({ "name": "d", "mountPath": "/a", "subPath": "../b" }), script.clone(), "spec.dataset.subPath"),
-            (json!({ "name": "d", "mountPath": "/a", "namespace": "o" }), script.clone(), "spec.dataset.namespace"),
+            (json!({ "name": "d", "mountPath": "/a", "namespace": "../o" }), script.clone(), "spec.dataset:"),
+            (json!({ "name": "o/d", "mountPath": "/a" }), script.clone(), "spec.dataset.name"),
         ] {
             let message = errors_of(json!({ "dataset": dataset, "processor": processor }));
             assert!(message.starts_with(field) && !message.contains("; "), "{field}: {message}");

@@ -26,6 +26,7 @@ pub fn event(before: &DataProcess, after: &DataProcess, now: Timestamp) -> Optio
     let namespace = format!("fluvial://{}", meta.namespace);
     let dataset = |id: &VersionId| {
         let version = facet("DatasetVersionDatasetFacet", json!({ "datasetVersion": id.version.to_string() }));
+        let namespace = format!("fluvial://{}", if id.namespace.is_empty() { &meta.namespace } else { &id.namespace });
         json!({ "namespace": namespace, "name": id.dataset, "facets": { "version": version } })
     };
     let mut run = json!({ "runId": meta.uid });

@@ -18,8 +18,10 @@ const HOST: &str = "host";
 #[derive(Debug, Clone, Copy)]
 pub struct Inputs<'a> {
     pub operation: &'a DataProcess,
-    /// The existing datasets that the process names, by name.
+    /// The existing datasets that the process names, by name. Those of other namespaces are under `NAMESPACE/NAME`.
     pub datasets: &'a BTreeMap<String, Dataset>,
+    /// The datasets of other namespaces that the process names and may not read, as `NAMESPACE/NAME`.
+    pub unshared: &'a BTreeSet<String>,
     pub clusters: &'a BTreeMap<String, Cluster>,
     pub grants: &'a Grants,
     pub storages: &'a BTreeMap<String, Storage>,
@@ -42,7 +44,7 @@ pub struct Inputs<'a> {
 
 impl<'a> Inputs<'a> {
     pub(super) fn dataset(&self) -> Option<&'a Dataset> {
-        self.datasets.get(&self.operation.spec.dataset.name)
+        self.datasets.get(&self.operation.main_claim().dataset)
     }
 
     pub(super) fn is_cached(&self, dataset: &str, cluster: &str) -> bool {

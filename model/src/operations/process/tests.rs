@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::*;
+use crate::grants::Grants;
 use crate::kinds::{Cluster, ClusterSpec, ClusterStatus, DatasetMount, DatasetMountStatus, DatasetSpec, DatasetStatus};
 use crate::reason::Reason;
 
@@ -25,6 +26,11 @@ struct Fixture {
     assigned: Option<(String, ProcessWork)>,
     report: Option<ProcessReport>,
     dataset: Dataset,
+    /// Whether the job's creator may read the dataset `d` of namespace `other`.
+    is_shared: bool,
+    grants: Grants,
+    /// All mounts of the last plan.
+    planned: Vec<JobMount>,
     write_tokens: BTreeMap<String, String>,
     now: Timestamp,
 }
@@ -50,6 +56,9 @@ impl Fixture {
             assigned: None,
             report: None,
             dataset,
+            is_shared: true,
+            grants: Grants::default(),
+            planned: Vec::new(),
             write_tokens: BTreeMap::new(),
             now: Timestamp::UNIX_EPOCH,
         }
@@ -63,10 +72,21 @@ impl Fixture {
             reasons: vec!["has the whole dataset cached".to_owned()],
             ..Candidate::default()
         });
+        let mut datasets = BTreeMap::from([("d".to_owned(), self.dataset.clone())]);
+        let mut unshared = BTreeSet::new();
+        if self.is_shared {
+            let mut shared = self.dataset.clone();
+            shared.metadata.namespace = "other".to_owned();
+            shared.metadata.uid = "of-other".to_owned();
+            datasets.insert("other/d".to_owned(), shared);
+        } else {
+            unshared.insert("other/d".to_owned());
+        }
         let next = step(&Inputs {
-            grants: &Default::default(),
+            grants: &self.grants,
             operation: &self.operation,
-            datasets: &[("d".to_owned(), self.dataset.clone())].into(),
+            datasets: &datasets,
+            unshared: &unshared,
             write_tokens: &self.write_tokens,
             clusters: &self.clusters,
             storages: &BTreeMap::new(),
@@ -79,11 +99,9 @@ impl Fixture {
             now: self.now,
         });
         let known = self.mount.take().and_then(|mount| mount.status);
-        self.mount = next
-            .mounts
-            .into_iter()
-            .next()
-            .map(|spec| DatasetMount { status: known, ..DatasetMount::new("n", "m", spec) });
+        self.planned = next.mounts;
+        let first = self.planned.first().cloned();
+        self.mount = first.map(|it| DatasetMount { status: known, ..DatasetMount::new(&it.namespace, "m", it.spec) });
         self.assigned = next.assignment;
         let reported = next.status.operation.clone();
         self.operation.status = Some(next.status);
@@ -354,4 +372,124 @@ fn a_failed_read_fails_the_job_even_if_its_mount_has_not_reported_it_yet() {
     let (phase, _, message) = played.step();
 
     assert!(phase == OperationPhase::Failed && message.contains("b has changed"), "{message}");
+}
+
+impl Fixture {
+    /// A job over the writable dataset `other/d`.
+    fn over_shared_dataset(spec: serde_json::Value) -> Self {
+        let mut played = Self::new(spec);
+        played.operation.spec.dataset.namespace = Some("other".to_owned());
+        played.dataset.spec.access_modes = vec!["ReadWriteMany".to_owned()];
+        for cluster in played.clusters.values_mut() {
+            cluster.status.as_mut().unwrap().features = crate::protocol::features::supported();
+        }
+        played
+    }
+
+    fn start_on_host(&mut self) {
+        self.step();
+        self.mounted(DatasetMountPhase::Mounted);
+        self.step();
+    }
+
+    fn recorded_inputs(&self) -> Vec<String> {
+        self.operation.status.iter().flat_map(|status| &status.inputs).map(ToString::to_string).collect()
+    }
+}
+
+#[test]
+fn a_shared_dataset_is_pinned_in_its_namespace_and_the_job_stays_in_its_own() {
+    let mut played = Fixture::over_shared_dataset(json!({}));
+    let before = played.operation.clone();
+    played.start_on_host();
+
+    let [JobMount { namespace, spec, .. }] = &played.planned[..] else { panic!("{:?}", played.planned) };
+    assert_eq!((&**namespace, &*spec.dataset, &*spec.version, spec.read_only), ("other", "d", "1", true));
+    assert_eq!(played.assigned.as_ref().unwrap().1.dataset.namespace, "n");
+    let event = crate::copies::versions::openlineage::event(&before, &played.operation, played.now).unwrap();
+    assert_eq!(event["inputs"][0]["namespace"], "fluvial://other");
+    assert_eq!(event["job"]["namespace"], "fluvial://n");
+
+    played.known().version = 2;
+    played.set_report(ProcessPhase::Done, "");
+    assert_eq!(played.step().0, OperationPhase::Complete);
+    assert_eq!(played.recorded_inputs(), ["other/d@1"]);
+    assert_eq!(played.planned, []);
+}
+
+#[test]
+fn a_volume_is_read_only_if_it_names_another_namespace() {
+    let mut played = Fixture::over_shared_dataset(json!({}));
+    played.operation.spec.dataset.namespace = None;
+    let claims = [("a", "other/d"), ("b", "other/d@2"), ("c", "n/d")];
+    let volumes = claims.map(|(name, claim)| json!({ "name": name, "persistentVolumeClaim": { "claimName": claim } }));
+    let mounts = claims.map(|(name, _)| json!({ "name": name, "mountPath": format!("/{name}") }));
+    let script = json!({ "source": "exit 0", "volumes": volumes, "volumeMounts": mounts });
+    played.operation.spec.processor = serde_json::from_value(json!({ "script": script })).unwrap();
+
+    played.step();
+
+    let planned = played.planned.iter().map(|it| (&*it.namespace, &*it.spec.version, it.spec.read_only));
+    assert_eq!(
+        Vec::from_iter(planned),
+        [("n", "", false), ("other", "1", true), ("other", "2", true), ("n", "", false)]
+    );
+    assert_eq!(played.recorded_inputs(), ["d@1", "other/d@1", "other/d@2"]);
+}
+
+#[test]
+fn a_job_fails_whenever_its_share_ends() {
+    let refused = |played: &mut Fixture| {
+        let (phase, reason, message) = played.step();
+        assert_eq!((phase, reason.as_str()), (OperationPhase::Failed, "AccessDenied"));
+        assert!(message.contains("fluvial dataset share d -n other"), "{message}");
+        assert_eq!(played.planned, []);
+    };
+    for steps in [0, 1] {
+        let mut played = Fixture::over_shared_dataset(json!({}));
+        (0..steps).for_each(|_| _ = played.step());
+        played.is_shared = false;
+        refused(&mut played);
+        assert_eq!(played.assigned, None);
+    }
+    for end in [ProcessPhase::Stopped, ProcessPhase::Done] {
+        let mut played = Fixture::over_shared_dataset(json!({}));
+        played.start_on_host();
+        played.is_shared = false;
+        assert_eq!(played.step().1, "Cancelling");
+        assert!(played.assigned.as_ref().unwrap().1.cancel && played.planned.is_empty());
+        played.set_report(end, "");
+        refused(&mut played);
+    }
+}
+
+#[test]
+fn a_shared_dataset_goes_only_to_the_clusters_of_its_own_namespace() {
+    let grants = |cluster: &str| {
+        let specs = json!({
+            "jobs": { "namespaces": ["n"], "clusters": ["*"] }, "data": { "namespaces": ["other"], "clusters": [cluster] },
+        });
+        Grants { is_seeded: true, specs: serde_json::from_value(specs).unwrap(), ..Grants::default() }
+    };
+    let mut played = Fixture::over_shared_dataset(json!({}));
+    played.grants = grants("elsewhere");
+    let (phase, _, message) = played.step();
+    assert!(phase == OperationPhase::Pending && message.contains("namespace other is not granted"), "{message}");
+
+    played.grants = grants("machine");
+    played.start_on_host();
+    played.grants = grants("elsewhere");
+    assert_eq!(played.step().1, "Cancelling");
+    played.set_report(ProcessPhase::Stopped, "");
+    assert_eq!(played.step().1, "NotGranted");
+}
+
+#[test]
+fn a_job_over_a_shared_dataset_is_not_placed_in_pods() {
+    let mut played = Fixture::over_shared_dataset(json!({}));
+    played.caches.insert(("other/d".to_owned(), "pods".to_owned()));
+    assert!(played.step().2.starts_with("by machine"));
+
+    let (phase, _, message) = Fixture::over_shared_dataset(json!({ "cluster": "pods" })).step();
+    assert!(phase == OperationPhase::Failed && message.contains("dataset://other/d"), "{message}");
 }

@@ -25,14 +25,13 @@ pub(super) enum Unresolved {
 pub(super) fn resolve(inputs: &Inputs<'_>, cluster: &str) -> Result<Vec<JobVolume>, Unresolved> {
     let known =
         inputs.clusters.get(cluster).ok_or_else(|| Unresolved::Waits(format!("waiting for cluster {cluster}")))?;
-    let spec = &inputs.operation.spec;
     // A pod may also have claims that are not datasets.
     let is_dataset = |claim: &ClaimedDataset| {
         runs_jobs_on_hosts(known) || claim.version.is_some() || inputs.is_cached(&claim.dataset, cluster)
     };
-    [spec.own_claim()]
+    [inputs.operation.main_claim()]
         .into_iter()
-        .chain(spec.claims().into_iter().filter(is_dataset))
+        .chain(inputs.operation.claims().into_iter().filter(is_dataset))
         .map(|claim| volume(inputs, known, &claim))
         .collect()
 }
@@ -49,8 +48,8 @@ pub(super) fn first_unplaced(inputs: &Inputs<'_>, cluster: &str) -> Option<Strin
         // A named version comes to the cluster with the job.
         claim.version.is_none() && !is_source
     };
-    let spec = &inputs.operation.spec;
-    let claims = [spec.own_claim()].into_iter().chain(spec.claims().into_iter().filter(needs_cache));
+    let claims =
+        [inputs.operation.main_claim()].into_iter().chain(inputs.operation.claims().into_iter().filter(needs_cache));
     claims.map(|claim| claim.dataset).find(|dataset| !inputs.is_cached(dataset, cluster))
 }
 
@@ -62,15 +61,19 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
         .ok_or_else(|| Unresolved::Fails(Reason::DatasetNotFound, format!("there is no dataset {name}")))?;
     let mut status = dataset.status.clone().unwrap_or_default();
     versions::start_history(&mut status, inputs.now);
+    let namespace = claim.shared().map_or("", |(namespace, _)| namespace);
+    let id = |version| VersionId { namespace: namespace.to_owned(), ..dataset.version_id(version) };
+    let pinned = |claim: String, start: VersionId| {
+        if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
+            return Err(Unresolved::Waits(why));
+        }
+        Ok(JobVolume { claim, start, mode: VolumeMode::Pinned, write_token: None, awaited_scan: None })
+    };
     if let Some(reference) = &claim.version {
         let version = status
             .resolve_at(reference, inputs.now)
             .map_err(|why| Unresolved::Fails(Reason::NoSuchVersion, format!("dataset {name} {why}")))?;
-        if let Some(why) = features::cluster_too_old(cluster, &[features::VERSIONS.to_owned()]) {
-            return Err(Unresolved::Waits(why));
-        }
-        let (claim, start) = (format!("{name}@{reference}"), dataset.version_id(version));
-        return Ok(JobVolume { claim, start, mode: VolumeMode::Pinned, write_token: None, awaited_scan: None });
+        return pinned(format!("{name}@{reference}"), id(version));
     }
     // Wait for at most one scan of reported changes, so that a constantly changing dataset does not delay the job for
     // ever.
@@ -80,6 +83,9 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     let current = if is_listed { status.current_version() } else { None };
     let version =
         current.ok_or_else(|| Unresolved::Waits(format!("waiting until the sources of dataset {name} are listed")))?;
+    if claim.shared().is_some() {
+        return pinned(name.clone(), id(version));
+    }
     let is_native = status.engine_in(&cluster.metadata.name).is_none()
         && !registration::is_served_by_fluid(dataset, &cluster.metadata.name);
     let mode = if !claim.read_only && status.rollback.is_none() && is_writable(dataset, cluster, is_native) {
@@ -89,37 +95,30 @@ fn volume(inputs: &Inputs<'_>, cluster: &Cluster, claim: &ClaimedDataset) -> Res
     } else {
         VolumeMode::Following
     };
-    Ok(JobVolume {
-        claim: name.clone(),
-        start: dataset.version_id(version),
-        mode,
-        write_token: None,
-        awaited_scan: None,
-    })
+    Ok(JobVolume { claim: name.clone(), start: id(version), mode, write_token: None, awaited_scan: None })
 }
 
 /// Whether a cluster can reach a copy of each version that the job names. The ranking of clusters does not cover this,
 /// because it considers only the main dataset.
 pub(super) fn reaches_named_versions(inputs: &Inputs<'_>, cluster: &str) -> bool {
-    let reaches = |(claim, reference): (ClaimedDataset, String)| {
+    let reaches = |claim: &ClaimedDataset| {
         let dataset = inputs.datasets.get(&claim.dataset)?;
-        let root = dataset.status.as_ref()?.resolve_at(&reference, inputs.now).ok()?.root.parse().ok()?;
+        let root = dataset.status.as_ref()?.resolve_at(claim.version.as_ref()?, inputs.now).ok()?.root.parse().ok()?;
         let holders = reads::sources(dataset, inputs.storages, root);
         Some(route::nearest(&route::lent_to(&holders, inputs.clusters.get(cluster)), cluster).is_some())
     };
-    inputs.operation.spec.named_versions().all(|named| reaches(named) != Some(false))
+    inputs.operation.all_claims().iter().all(|claim| reaches(claim) != Some(false))
 }
 
 /// Why a job's pods could not write to a dataset that is writable in another cluster, if that is so.
 pub(super) fn read_only_hint(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
-    let spec = &inputs.operation.spec;
-    first_read_only(inputs, cluster, spec.claims().into_iter().chain([spec.own_claim()]))
+    first_read_only(inputs, cluster, inputs.operation.claims().into_iter().chain([inputs.operation.main_claim()]))
 }
 
 /// Like [`read_only_hint`], only for the further volumes, which are where jobs put their results. Most jobs only read their
 /// main dataset, which cannot be marked as read-only.
 pub(super) fn read_only_results(inputs: &Inputs<'_>, cluster: &str) -> Option<String> {
-    first_read_only(inputs, cluster, inputs.operation.spec.claims().into_iter())
+    first_read_only(inputs, cluster, inputs.operation.claims().into_iter())
 }
 
 fn first_read_only(inputs: &Inputs<'_>, cluster: &str, claims: impl Iterator<Item = ClaimedDataset>) -> Option<String> {

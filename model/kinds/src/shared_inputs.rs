@@ -1,0 +1,110 @@
+//! ①③ The datasets of other namespaces that a job reads, and the record of which of them its creator was allowed.
+//!
+//! Invariants: a job gets such a dataset only if the record lists it, and only while its creator may read its files;
+//! clients cannot set, change or remove the record, and runs and flow steps inherit it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::access::ActionTarget;
+use crate::kinds::dataprocess::ClaimedDataset;
+use crate::kinds::{DATA_GROUP, DataFlow, DataProcess, Dataset, StepKind};
+use crate::meta::{ObjectMeta, SHARED_INPUTS};
+use crate::resource::Resource as _;
+use crate::{binding, substitution};
+
+/// What the hub records when it admits a job or a flow that reads datasets of other namespaces.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SharedInputs {
+    /// The groups that the creator had.
+    pub groups: Vec<String>,
+    /// The uid of each dataset, by `NAMESPACE/NAME`.
+    pub datasets: BTreeMap<String, String>,
+}
+
+impl SharedInputs {
+    /// An object's record. Without one, no dataset is listed.
+    #[must_use]
+    pub fn of(metadata: &ObjectMeta) -> Self {
+        metadata.annotations.get(SHARED_INPUTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    /// Whether the record lists this very dataset, rather than an earlier one of the same name.
+    #[must_use]
+    pub fn lists(&self, dataset: &Dataset) -> bool {
+        let ObjectMeta { namespace, name, .. } = &dataset.metadata;
+        self.datasets.get(&format!("{namespace}/{name}")).is_some_and(|uid| binding::is_same(uid, dataset))
+    }
+}
+
+/// The resource on which a job's creator needs the verb `get`.
+#[must_use]
+pub const fn files<'a>(namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
+    ActionTarget::Resource { group: DATA_GROUP, resource: Dataset::INFO.plural, subresource: "file", namespace, name }
+}
+
+/// The namespace and name of each dataset of another namespace that a job, or the jobs of a flow, name. A name that
+/// depends on the result of a step is left out, so such a step does not get its dataset.
+#[must_use]
+pub fn named(kind: &str, object: &Value) -> BTreeSet<(String, String)> {
+    let jobs = if kind == DataProcess::INFO.kind {
+        DataProcess::from_value(object).into_iter().collect()
+    } else if kind == DataFlow::INFO.kind {
+        DataFlow::from_value(object).map(|flow| jobs_of(&flow)).unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    let claims = jobs.iter().flat_map(DataProcess::all_claims).filter(|claim| claim.name_problem().is_none());
+    let owned = |claim: ClaimedDataset| claim.shared().map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
+    claims.filter_map(owned).collect()
+}
+
+/// The jobs of a flow, with only the fields that name datasets.
+fn jobs_of(flow: &DataFlow) -> Vec<DataProcess> {
+    // A question mark stands for the result of a step, because no valid name contains one.
+    let lookup = |reference: &str| {
+        let parameter = reference.strip_prefix("parameters.").and_then(|name| flow.spec.parameters.get(name));
+        Some(parameter.map_or("?", String::as_str).to_owned())
+    };
+    let steps = flow.spec.steps.iter().filter(|step| step.kind == StepKind::DataProcess);
+    let jobs = steps.filter_map(|step| {
+        let spec = json!({ "dataset": step.spec.0.get("dataset"), "processor": step.spec.0.get("processor") });
+        let spec = serde_json::from_value(substitution::fill(&spec, &lookup).ok()?).ok()?;
+        Some(DataProcess::new(&flow.metadata.namespace, &step.name, spec))
+    });
+    jobs.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flow_names_the_shared_datasets_that_are_known_before_it_runs() {
+        let step = |namespace: &str, claim: &str| {
+            let script = json!({
+                "source": "echo ${steps.a.result}", "volumeMounts": [{ "name": "v", "mountPath": "/v" }],
+                "volumes": [{ "name": "v", "persistentVolumeClaim": { "claimName": claim } }],
+            });
+            let dataset = json!({ "namespace": namespace, "name": "d", "mountPath": "/d" });
+            json!({ "name": "s", "kind": "DataProcess", "spec": { "dataset": dataset, "processor": { "script": script } } })
+        };
+        let steps = [
+            step("${parameters.team}", "own/results"),
+            step("own", "b/e@${steps.a.result}"),
+            step("${steps.a.result}", "c/${steps.a.result}"),
+        ];
+        let spec = json!({ "parameters": { "team": "a" }, "steps": steps });
+        let flow = json!({ "metadata": { "namespace": "own" }, "spec": spec });
+
+        let found = named("DataFlow", &flow).into_iter().map(|(namespace, name)| format!("{namespace}/{name}"));
+
+        assert_eq!(Vec::from_iter(found), ["a/d", "b/e"]);
+        assert!(binding::names("DataFlow", &flow).contains("d"));
+        let only_shared = json!({ "metadata": { "namespace": "own" }, "spec": step("a", "e")["spec"] });
+        assert!(binding::names("DataProcess", &only_shared).is_empty());
+    }
+}

@@ -1,0 +1,59 @@
+//! ③ The rules for the datasets that a job reads from other namespaces.
+//!
+//! Invariants: such a dataset is mounted read-only, only while the job's creator may read it, and only in a cluster
+//! that its own namespace is granted; a job that loses one fails.
+
+use super::inputs::{Inputs, runs_jobs_on_hosts};
+use crate::kinds::Cluster;
+use crate::kinds::dataprocess::ClaimedDataset;
+use crate::reason::Reason;
+use crate::tenancy::residency::Scope;
+
+/// Why a job must not have one of its datasets.
+#[derive(Debug, Clone)]
+pub(super) struct Loss {
+    pub reason: Reason,
+    pub message: String,
+}
+
+/// The first dataset that the job must not have. `cluster` is empty until one has been chosen.
+pub(super) fn first_loss(inputs: &Inputs<'_>, cluster: &str) -> Option<Loss> {
+    inputs.operation.all_claims().iter().find_map(|claim| loss(inputs, claim, cluster))
+}
+
+/// Why the job must not have this dataset, if that is so.
+pub(super) fn loss(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str) -> Option<Loss> {
+    let (namespace, name) = claim.shared()?;
+    if inputs.unshared.contains(&claim.dataset) {
+        let creator = inputs.operation.metadata.creator().unwrap_or("USER");
+        let message = format!(
+            "dataset {namespace}/{name} is no longer shared with {creator}, was deleted, or was not named when the job \
+             or its flow was created; an admin of its namespace can run `fluvial dataset share {name} -n {namespace} \
+             --with {creator}`, and a dataset that was created again needs a new job"
+        );
+        return Some(Loss { reason: Reason::AccessDenied, message });
+    }
+    let message = if cluster.is_empty() { None } else { ungranted(inputs, claim, cluster, true) }?;
+    Some(Loss { reason: Reason::NotGranted, message })
+}
+
+/// Why a dataset's namespace does not let it go to a cluster.
+fn ungranted(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str, is_named: bool) -> Option<String> {
+    let (namespace, _) = claim.shared()?;
+    let scope = Scope { namespace, ..Scope::of(inputs.grants, &inputs.operation.metadata) };
+    let why = || format!("dataset {} may not go to {cluster}: {}", claim.dataset, scope.refusal(Some(cluster)));
+    (!scope.may_use(cluster, is_named)).then(why)
+}
+
+/// Why a cluster must not be chosen for the job's shared datasets.
+pub(super) fn refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> {
+    let name = &cluster.metadata.name;
+    let is_named = *name == inputs.operation.spec.cluster;
+    let claims = inputs.operation.all_claims();
+    pods_refusal(inputs, cluster).or_else(|| claims.iter().find_map(|claim| ungranted(inputs, claim, name, is_named)))
+}
+
+/// Why the job cannot run in the pods of a cluster.
+pub(super) fn pods_refusal(inputs: &Inputs<'_>, cluster: &Cluster) -> Option<String> {
+    inputs.operation.pods_refusal().filter(|_| !runs_jobs_on_hosts(cluster))
+}
