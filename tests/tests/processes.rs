@@ -14,7 +14,7 @@ use fluvial_tests::mount::{HomeKind, Mounted, wait_for_mount_processes_to_exit, 
 use fluvial_tests::steps::file_uri;
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The mount path for processes that run as `nobody`; it exists on every machine.
 const ANYWHERE: &str = "/mnt";
@@ -226,4 +226,82 @@ fn a_process_with_retries_left_sees_its_dataset_after_a_restart() {
     assert!(log.ends_with(&shell_output(&source, SUMS)), "{log}");
     up.api.kubectl(&["delete", "datasetmounts", "--all"]).unwrap();
     wait_for_mount_processes_to_exit(up.folder());
+}
+
+// Promise: processes/shared-inputs
+#[test]
+fn a_job_reads_a_dataset_of_another_namespace_only_while_it_is_shared() {
+    let federation = Federation::start(1, &["m"]);
+    let api = &federation.api;
+    let ann = Api { kubeconfig: federation.folder().join("ann") };
+    for (namespace, name) in [("vision", "photos"), ("default", "own")] {
+        let source = federation.folder().join(name);
+        fs::create_dir(&source).unwrap();
+        fs::write(source.join("file"), format!("of {namespace}\n")).unwrap();
+        std::os::unix::fs::chown(&source, Some(NOBODY), Some(NOBODY)).unwrap();
+    }
+    let source = federation.folder().join("photos");
+    api.run("namespace create vision");
+    api.run(&format!(
+        "dataset create photos -n vision --access-mode ReadWriteMany --wait --mount {}",
+        file_uri(&source)
+    ));
+    api.path_dataset("own", &federation.folder().join("own"));
+    api.run(&format!("user create ann -f {}", ann.kubeconfig.display()));
+    api.kubectl(&["create", "rolebinding", "ann", "--clusterrole=edit", "--user=ann"]).unwrap();
+    let process = |options: &str, script: &str| {
+        let options: Vec<_> = options.split(' ').collect();
+        ann.fluvial(&[&["process"][..], &options[..], &["--", "sh", "-c", script][..]].concat())
+    };
+    let until_unmounted = || {
+        wait_for(DEADLINE, "the mounts to be removed", || {
+            let mounts = api.kubectl(&["get", "datasetmounts", "-A", "-o", "name"])?;
+            if mounts.is_empty() { Ok(()) } else { Err(mounts) }
+        });
+    };
+    for options in ["vision/photos", "own --volume vision/photos=/srv"] {
+        let refused = process(options, "true").unwrap_err();
+        assert!(refused.contains("fluvial dataset share photos -n vision --with ann"), "{refused}");
+    }
+
+    api.run("dataset share photos -n vision --with ann");
+    for (name, datasets, inputs) in [
+        ("main", "vision/photos --mount-path /mnt", vec!["vision"]),
+        ("volume", "own --mount-path /srv --volume vision/photos@1=/mnt", vec!["", "vision"]),
+    ] {
+        let script = "cat /mnt/file; touch /mnt/new 2> /dev/null || echo read-only";
+        process(&format!("{datasets} --name {name} --wait --timeout 60s"), script).unwrap();
+        assert_eq!(ann.run(&format!("op logs {name}")), "of vision\nread-only\n");
+        let job = api.get("dataprocess", name).unwrap();
+        let read = job["status"]["inputs"].as_array().unwrap().iter();
+        assert_eq!(Vec::from_iter(read.map(|input| input["namespace"].as_str().unwrap_or_default())), inputs, "{job}");
+        until_unmounted();
+    }
+    assert!(!source.join("new").exists());
+
+    let start = |name: &str| {
+        process(&format!("vision/photos --mount-path /mnt --name {name}"), "sleep 1000.55").unwrap();
+        api.wait_until("dataprocess", name, "/status/reason", |reason| reason == "Running");
+    };
+    start("deleted");
+    ann.kubectl(&["delete", "dataprocess", "deleted"]).unwrap();
+    until_unmounted();
+
+    start("unshared");
+    let waiting = json!({
+        "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataProcess", "metadata": { "name": "later" },
+        "spec": {
+            "dataset": { "namespace": "vision", "name": "photos", "mountPath": "/mnt" }, "pause": true,
+            "processor": { "script": { "source": "cat /mnt/file" } },
+        },
+    });
+    ann.create(&waiting.to_string()).unwrap();
+    api.run("dataset unshare photos -n vision --with ann");
+    ann.run("op resume later");
+    for name in ["unshared", "later"] {
+        let failed = api.wait_until("dataprocess", name, "/status/phase", |phase| phase == "Failed");
+        assert_eq!(failed["status"]["reason"], "AccessDenied", "{failed}");
+    }
+    until_gone("sleep 1000.55");
+    until_unmounted();
 }

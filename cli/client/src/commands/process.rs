@@ -24,14 +24,16 @@ const QUEUE_TIMEOUT: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// A dataset, and a version's number, tag or root. A version is mounted read-only.
-    #[arg(value_name = "NAME[@REF]")]
+    /// A dataset, and a version's number, tag or root. A version is mounted read-only, and so is a dataset that another
+    /// namespace has shared with you.
+    #[arg(value_name = "[NAMESPACE/]NAME[@REF]")]
     dataset: String,
     /// The same as NAME@ROOT.
     #[arg(long)]
     root: Option<String>,
-    /// Mount another dataset, such as one for the results. It is writable if the dataset is and no version is named.
-    #[arg(long = "volume", value_name = "NAME[@REF]=PATH", value_parser = pair)]
+    /// Mount another dataset, such as one for the results. It is writable if the dataset is, unless a version or another
+    /// namespace is named.
+    #[arg(long = "volume", value_name = "[NAMESPACE/]NAME[@REF]=PATH", value_parser = pair)]
     volumes: Vec<(String, String)>,
     /// Where the dataset is mounted for the job.
     #[arg(long, value_name = "PATH", default_value = "/data")]
@@ -75,8 +77,9 @@ pub struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.start.namespace.of(&client))?.to_owned();
-    let input = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
-    super::times::explain_time(&client, &namespace, input).await;
+    let (dataset, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
+    let (owner, dataset) = split_namespace(dataset)?;
+    super::times::explain_time(&client, owner.unwrap_or(&namespace), (dataset, version)).await;
     let operation::Made { name, stored: created } =
         operation::make(&client, &new_operation(&namespace, &arguments)?).await?;
     let named = (&DataProcess::INFO, namespace.as_str(), name.as_str());
@@ -94,11 +97,21 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     output::print(&output::plain(&value_of("message")))
 }
 
+/// Splits `[NAMESPACE/]NAME`.
+fn split_namespace(text: &str) -> Result<(Option<&str>, &str)> {
+    let Some((namespace, name)) = text.split_once('/') else { return Ok((None, text)) };
+    if [namespace, name].iter().any(|part| part.is_empty() || part.contains('/') || part.starts_with('.')) {
+        bail!("\"{text}\" is not a dataset: expected NAME or NAMESPACE/NAME, such as vision/photos");
+    }
+    Ok((Some(namespace), name))
+}
+
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
     let environment: Vec<Value> =
         arguments.environment.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
     let (name, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
-    let (volumes, mounts) = volumes(&arguments.volumes)?;
+    let (owner, name) = split_namespace(name)?;
+    let (volumes, mounts) = volumes(namespace, &arguments.volumes)?;
     let processor = match &arguments.script {
         Some(file) => {
             let source = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;
@@ -130,7 +143,7 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
     let spec = DataProcessSpec {
         dataset: MountedDataset {
             name: name.to_owned(),
-            namespace: None,
+            namespace: owner.map(str::to_owned),
             version: version.map(str::to_owned),
             mount_path: arguments.mount_path.clone(),
             sub_path: arguments.sub_path.clone(),
@@ -158,12 +171,15 @@ fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> 
 }
 
 /// The claims and mounts for `--volume`.
-fn volumes(pairs: &[(String, String)]) -> Result<(Vec<Volume>, Vec<VolumeMount>)> {
+fn volumes(namespace: &str, pairs: &[(String, String)]) -> Result<(Vec<Volume>, Vec<VolumeMount>)> {
     let volume = |(number, (dataset, path)): (usize, &(String, String))| {
         if !path.starts_with('/') {
             bail!("--volume {dataset}={path}: expected a dataset and an absolute path, such as results=/out");
         }
         let name = format!("volume-{number}");
+        // Pods know the datasets of the job's own namespace only by their bare names.
+        let dataset =
+            dataset.strip_prefix(&format!("{namespace}/")).filter(|rest| !rest.contains('/')).unwrap_or(dataset);
         let claim = json!({ "name": name, "persistentVolumeClaim": { "claimName": dataset } });
         Ok(serde_json::from_value::<(Volume, VolumeMount)>(json!([claim, { "name": name, "mountPath": path }]))?)
     };
