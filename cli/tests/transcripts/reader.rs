@@ -21,7 +21,7 @@ const DEADLINE: &str = "120";
 /// replaces, or ends its line, so that tables stay aligned.
 const BY_CHANCE: [(&str, &str); 12] = [
     // Progress and reasons for waiting reach a log only if the machine is slow.
-    (r"(?m)^(waiting|Preparing|Comparing|Copying|Executing|Finishing)\b.*\n", ""),
+    (r"(?m)^(waiting|Preparing|Comparing|Copying|Executing|Finishing)\b.*\n(    \S.*\n)*", ""),
     (r" in [\d.]+ (s|min)\b", " in 0.2 s"),
     (r"\d min ago  ", "just now   "),
     (r"\d min ago", "just now"),
