@@ -1,5 +1,7 @@
 //! The catalog's manual against a real fleet: its tables, its questions, searches, and what each user sees.
 
+mod contents;
+mod history;
 mod whole_answers;
 
 use std::fmt::Write as _;
@@ -22,7 +24,7 @@ const ANSWERS: [&str; 12] = [
     "",
     "default,logs,3 default,model,5",
     "default,logs,3",
-    "images,2,train,admin",
+    "default,images,2,0,train,0",
     "default,images,2000000 default,model,3 default,logs,0",
     "added,train/big_dog.jpg,,2000000",
     "train,2,2000003",

@@ -28,3 +28,11 @@ fn cutovers_relocate_or_name_what_readers_would_miss() {
     let status = python.arg("-B").arg(repo_root().join("tests/table_cutovers.py")).status().unwrap();
     assert!(status.success(), "table_cutovers.py: {status}");
 }
+
+// Promise: catalog/like-the-libraries
+#[test]
+fn the_catalog_has_the_columns_and_rows_that_the_libraries_find() {
+    let mut python = script(bed_bin("python-tables"), &[]);
+    let status = python.arg("-B").arg(repo_root().join("tests/table_contents.py")).status().unwrap();
+    assert!(status.success(), "table_contents.py: {status}");
+}
