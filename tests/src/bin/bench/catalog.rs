@@ -16,7 +16,7 @@ use crate::fill::name;
 use crate::footprint::resident_kib;
 use crate::hubs::Hubs;
 use crate::size::Size;
-use crate::{files, programs};
+use crate::{files, programs, tables};
 use fluvial_tests::postgres::Postgres;
 
 pub(crate) const AREA: &str = "catalog";
@@ -45,6 +45,8 @@ pub(crate) struct Arguments {
 enum Part {
     Datasets,
     Files,
+    /// Describing 100,000 Parquet files.
+    Tables,
     /// The start-up cases. They run only if they are selected with `--only`.
     Starts,
 }
@@ -70,11 +72,15 @@ struct Catalog<'a> {
 /// Runs the benchmark.
 pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
     let datasets = arguments.datasets(size);
-    if arguments.only != Some(Part::Files) {
+    let is_chosen = |part| arguments.only.is_none_or(|only| only == part);
+    if is_chosen(Part::Datasets) {
         run_datasets(datasets, report).await?;
     }
-    if arguments.only != Some(Part::Datasets) {
+    if is_chosen(Part::Files) {
         Box::pin(files::run(arguments.files, report)).await?;
+    }
+    if is_chosen(Part::Tables) {
+        tokio::task::block_in_place(|| tables::run(report))?;
     }
     Ok(())
 }
@@ -88,6 +94,7 @@ async fn run_datasets(datasets: usize, report: &mut Report) -> Result<()> {
     hubs.run(0);
     let mut catalog = Catalog { hubs, client: None, datasets, report };
     catalog.begin(started).await?;
+    catalog.search().await?;
     catalog.compare().await?;
     catalog.read_all().await?;
     catalog.fail_over().await
@@ -190,6 +197,30 @@ impl Catalog<'_> {
             held * 1024.0 / self.datasets as f64
         );
         self.add("rss", Unit::Mib, &[held], (&[held], "itself"), None, &each)
+    }
+
+    /// Times the ranked search, for a word that one dataset has, one that 2% have, and one that all have.
+    async fn search(&mut self) -> Result<()> {
+        let mut api = self.api().await?;
+        let mut get = async |path: &str| {
+            let answer = api.succeed(call(Method::GET, path, "application/json", &Value::Null)).await?;
+            Ok::<Value, anyhow::Error>(serde_json::from_slice(&answer)?)
+        };
+        let path = |text: &str| format!("/apis/fluvial.io/v1alpha1/search?text={text}");
+        let last = name(self.datasets - 1);
+        for (case, text, hits) in
+            [("search-rare", last.as_str(), 1), ("search-some", "c-07", 50), ("search-all", "bucket", 50)]
+        {
+            let mut times = Vec::new();
+            for _ in 0..21 {
+                let started = Instant::now();
+                let found = get(&path(text)).await?;
+                times.push(milliseconds(started.elapsed()));
+                ensure!(found["datasets"].as_array().map(Vec::len) == Some(hits), "{text} found {found}");
+            }
+            self.add(case, Unit::Milliseconds, &times, (&[50.0], DESIGN), Some(1.0), &format!("a search for {text}"))?;
+        }
+        Ok(())
     }
 
     /// Adds two hubs, kills the leader, and measures how soon its successor plans.

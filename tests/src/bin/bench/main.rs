@@ -42,6 +42,7 @@ mod rules;
 mod side;
 mod size;
 mod starts;
+mod tables;
 mod transfer;
 mod wan;
 mod watchers;
