@@ -355,6 +355,46 @@ fn the_training_guide_repeats_a_run_after_the_data_has_changed() {
     run(script.concat() + checks + &stop, &[]);
 }
 
+#[test]
+fn the_catalog_guide_answers_its_fifteen_questions() {
+    // Each answer must match these patterns.
+    let answers: [&[&str]; 15] = [
+        &["customers .* readme: One row for each customer, for the churn model"],
+        &["Owner: +Web team <web@example.org>"],
+        &[
+            "customers.csv \\(csv, 2 rows\\)",
+            "id int64, email string, société string",
+            "README: +Customers",
+            "sep=.;.",
+            "Initech",
+        ],
+        &["customers +customers.csv +string", "old-export +final.csv +string"],
+        &["2 +0 +2026-03-01 +2026-03-02"],
+        &["mirror +a +file:.* 1 +Ready"],
+        &["\\+ country \\(string\\)", "- email \\(string\\)", "customers +changed +customers.csv"],
+        &["model:weights old-export:final.csv"],
+        &["old-export"],
+        &["train +customers@1 +model@[0-9] \\(still in @"],
+        &["train +customers@1"],
+        &["default +[1-9][0-9]+ +[0-9]"],
+        &["old-export +email", "may read it: .*administrators"],
+        &["events +Web team"],
+        &["old-export +1 .* final.csv"],
+    ];
+    let mut blocks = blocks("docs/guides/catalog.md");
+    let stop = blocks.pop().unwrap();
+    let mut script = blocks.remove(0).replace("--detach", "--detach --listen 127.0.0.1:7461");
+    // A reader takes longer to begin than the agent takes to read the tables.
+    script +=
+        "for name in customers events old-export; do until fluvial describe $name | grep 'Table:'; do :; done; done\n";
+    assert_eq!(blocks.len(), answers.len());
+    for (question, patterns) in blocks.iter().zip(answers) {
+        script += &format!("{{\n{question}}} > answer\ncat answer\n");
+        script.extend(patterns.iter().map(|pattern| format!("grep -E -e '{pattern}' answer\n")));
+    }
+    run(script + &stop, &[]);
+}
+
 // Promise: grants/own-places
 #[test]
 fn a_granted_team_keeps_every_feature() {
