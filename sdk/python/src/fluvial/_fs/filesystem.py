@@ -24,20 +24,16 @@ from .._config import Options
 from .._kinds import DATASET
 from .._util import Json, StrPath, compact
 from .._versions import split_reference
-from .file import MAX_READAHEAD, BlockFile, LocalFile, RemoteFile
+from . import real_files
+from .file import MAX_READAHEAD, BlockFile
 from .latest import Latest
 from .options import version_in
 from .session import View, session
 from .source import Source
-from .view import HostMount, Mounted, Version, as_os_errors, os_error
+from .view import MISSING, HostMount, Mounted, Version, as_os_errors, os_error
 from .writing import AppendedFile, MountWriter, StagedFile, StagedText
 
 PARALLEL_READS = 16
-# `as_file` copies a file of up to this size if its link cannot be resolved to a path.
-MAX_COPIED_BYTES = 1 << 20
-# How many files `as_file` keeps open at most: well below the usual limit of a process.
-MAX_HELD_FILES = 256
-MISSING = (FileNotFoundError, NotADirectoryError)
 
 
 class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
@@ -244,9 +240,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                     return view.directory / inner
                 # Keep the file's name, because loaders choose the format by the extension.
                 local = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="fluvial-")), self._split(path)[-1])
-                held: list[LocalFile | RemoteFile] = []
-                stack.callback(lambda: [file.close() for file in held])
-                _materialize(view, inner, local, held, ())
+                real_files.provide(view, inner, local, stack)
                 return local
 
             yield view.apply(inner, provide) if isinstance(view, Latest) else provide(view)
@@ -404,36 +398,6 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 def _may_write(mount: Path, path: str) -> bool:
     """Whether the owners and modes in a mount let this user write there."""
     return os.access(mount, os.W_OK) or any(os.access(mount / above, os.W_OK) for above in Path(path).parents)
-
-
-def _materialize(
-    view: Version | Source, path: str, local: Path, held: list[LocalFile | RemoteFile], above: tuple[str, ...]
-) -> None:
-    """Recreates a file or directory at `local`.
-
-    A file on this machine is linked instead of copied, and `held` open, if this process cannot write through the link.
-    """
-    try:
-        held.append(file := view.open(path, fetch=True) if isinstance(view, Version) else view.open(path))
-    except IsADirectoryError:
-        local.mkdir()
-        # A link to one of its own ancestors becomes an empty directory, which avoids a loop.
-        if (path := view._resolve(path)[0]) not in above:
-            for name, entry in view.entries(path).items():
-                with suppress(*MISSING if entry["type"] == "link" else ()):
-                    _materialize(view, posixpath.join(path, name), local / name, held, (*above, path))
-        return
-    if isinstance(file, LocalFile) and len(held) <= MAX_HELD_FILES:
-        link = f"/proc/{os.getpid()}/fd/{file.fileno()}"
-        is_protected = os.access(link, os.R_OK) and not os.access(link, os.W_OK)
-        # A file on the agent's read-only mount has no real path, which some programs need.
-        if is_protected and (file.size > MAX_COPIED_BYTES or os.path.isfile(os.path.realpath(link))):
-            local.symlink_to(link)
-            return
-    buffer = memoryview(bytearray(min(file.size, 2 * MAX_READAHEAD)))
-    with held.pop(), local.open("wb") as copy:
-        while length := file.readinto(buffer):
-            copy.write(buffer[:length])
 
 
 def _open_again(options: Options, parts: list[str], version: str | None) -> Any:

@@ -27,6 +27,7 @@ from .writing import TEMPORARY_PREFIX
 MAX_LINKS = 40
 MAX_CACHED_ENTRIES = 200_000
 PAGE_SIZE = 10_000
+MISSING = (FileNotFoundError, NotADirectoryError)
 
 _BY_CODE = {400: errno.EINVAL, 401: errno.EACCES, 403: errno.EACCES, 404: errno.ENOENT}
 _BY_REASON = {
@@ -130,6 +131,9 @@ class Tree(ABC):
     def stat(self, path: str) -> Json:
         return self._resolve(path)[1]
 
+    def real_path(self, path: str) -> str:
+        return self._resolve(path)[0]
+
     def entries(self, path: str) -> dict[str, Json]:
         path, after, found = self._resolve(path)[0], None, dict[str, Json]()
         while True:
@@ -149,6 +153,8 @@ class Tree(ABC):
         if item.get("mtime"):
             seconds, _, fraction = item["mtime"].removesuffix("Z").partition(".")
             entry["mtime"] = datetime.fromisoformat(f"{seconds}+00:00").timestamp() + float(f"0.{fraction}")
+        if item["type"] == "file" and int(item.get("mode", "0"), 8) & stat.S_IXUSR:
+            entry["executable"] = True
         if tag := item.get("tag"):
             entry["tag"] = tag
         return entry
