@@ -11,6 +11,7 @@ def count(path, words):
 
 
 corpus = fluvial.Client().get_dataset("corpus")
-with corpus.as_file("books/one") as path:
-    print(path)
+with corpus.as_file("books/one") as path, corpus.open("books/one") as file:
+    assert path.read_bytes() == file.read()
+    print(file.name)
 print(corpus.process(count, args=[{"the", "cat"}], cluster="lab", image=sys.argv[1]).run().wait(timeout=120).result())

@@ -8,6 +8,11 @@ import subprocess
 import tarfile
 
 import pytest
+from support import needs_root, until
+
+import fluvial
+from fluvial import _host
+from fluvial._fs import real_files, session
 
 LARGE = random.Random(2).randbytes(3 << 20)
 
@@ -66,3 +71,89 @@ def test_a_copy_goes_on_where_the_kernel_gives_up(client, files, monkeypatch):
     with model.as_file("shards") as path:
         assert contents(path) == contents(files / "shards")
     assert tried == ["clone", "range", "range"] * 2
+
+
+def replace(file, data):
+    (file.parent / "next").write_bytes(data)
+    (file.parent / "next").replace(file)
+
+
+# Promise: python/one-version
+@needs_root
+@pytest.mark.parametrize("as_volume", [False, True])
+@pytest.mark.parametrize("writable", [False, True])
+def test_a_block_keeps_its_version_while_the_mount_moves_on(client, files, tmp_path, monkeypatch, writable, as_volume):
+    model = client.create_dataset("model", files, writable=writable)
+    with model.mount(tmp_path / "mount") as mount:
+        if as_volume:
+            monkeypatch.setattr(_host, "volume", lambda *_: mount)
+            session.expire_views()
+        if writable:
+            (mount / "shards/3").write_bytes(b"not scanned yet")
+        expected = contents(files)
+        with model.as_file("") as whole, model.as_file("shards/1") as large, model.as_file("shards/2") as small:
+            for name in ("1", "2"):
+                replace((mount if writable else files) / "shards" / name, b"newer")
+            model.rescan()
+            until(lambda: (mount / "shards/1").stat().st_size == (mount / "shards/2").stat().st_size == 5)
+            assert contents(whole) == expected
+            assert (large.read_bytes(), small.read_bytes()) == (LARGE, b"old")
+
+
+@needs_root
+def test_the_input_of_a_step_is_not_copied(client, files, tmp_path, monkeypatch):
+    model = client.create_dataset("model", files)
+    with model.mount(tmp_path / "mount") as mount:
+        monkeypatch.setenv("FLUVIAL_RESULT", str(tmp_path / "result"))
+        session.expire_views()
+        with model.as_file("shards") as path:
+            assert path == mount / "shards"
+
+
+@needs_root
+def test_files_that_change_during_the_copy_are_copied_again(client, files, tmp_path, monkeypatch):
+    model = client.create_dataset("model", files, writable=True)
+    copy = real_files._copy
+    saves = [b"second", b"the third"]
+
+    def copy_and_save(*arguments):
+        copy(*arguments)
+        if saves:
+            data = saves.pop(0)
+            for name in ("1", "2"):
+                replace(mount / "shards" / name, data)
+
+    monkeypatch.setattr(real_files, "_copy", copy_and_save)
+    with model.mount(tmp_path / "mount") as mount:
+        with model.as_file("shards") as path:
+            assert contents(path) == {"1": b"the third", "2": b"the third"}
+        saves += [b"x" * size for size in range(100)]
+        with pytest.raises(fluvial.SourceChanged, match="pause its writers"), model.as_file("shards"):
+            pass
+
+
+@needs_root
+def test_a_write_that_misses_the_writable_mount_is_reported(client, files, tmp_path):
+    model = client.create_dataset("model", files, writable=True)
+    with (
+        model.mount(tmp_path / "mount"),
+        pytest.warns(fluvial.FluvialWarning, match="private copy"),
+        model.as_file("") as path,
+    ):
+        (path / "new").write_text("lost")
+    assert not (files / "new").exists()
+
+
+def test_a_writer_gets_its_own_files(client, files):
+    model = client.create_dataset("model", files, writable=True)
+    model.write_bytes("shards/2", b"written")
+    with model.as_file("") as path:
+        model.write_bytes("shards/2", b"later")
+        assert contents(path) == contents(files) | {"shards/2": b"written"}
+
+
+@needs_root
+def test_a_source_that_is_rewritten_in_place_fails_the_block(client, files):
+    model = client.create_dataset("model", files)
+    with pytest.raises(fluvial.SourceChanged), model.as_file("shards/1"):
+        (files / "shards/1").write_bytes(b"newer")

@@ -96,7 +96,6 @@ def test_every_way_gives_the_same_files(fleet, folder, way, proxy, tmp_path):
         parts = [file.read(5), *(bytes(file.read_buffer(size)) for size in (1 << 20, 7, 1 << 40, 1 << 20))]
         assert b"".join(parts) == LARGE and [len(part) for part in parts[:3]] == [5, 1 << 20, 7]
     with fs.as_file(f"{top}/large") as path, path.open("rb") as file:
-        assert path.is_relative_to(tmp_path) == (way == "mount")
         mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     assert mapped[:] == LARGE
     assert (proxy.received > len(LARGE)) == (way == "hub")
@@ -252,8 +251,8 @@ def test_readers_do_not_borrow_the_mount_of_a_job(dataset):
 @needs_root
 def test_reads_go_on_when_another_process_unmounts(dataset, tmp_path, monkeypatch):
     monkeypatch.setattr(dataset.fs._session.view, "_seconds", 600)
-    with dataset.mount(tmp_path / "mount") as mount, dataset.as_file("readme") as path:
-        assert path.parent == mount
+    with dataset.mount(tmp_path / "mount") as mount, dataset.open("readme") as file:
+        assert Path(file.name).parent == mount
         monkeypatch.setattr(session.Session, "expire", lambda _: None)
     assert dataset.glob("**/*.txt") == ["train/numbers.txt"]
     assert dataset.read_bytes("readme") == b"hello"

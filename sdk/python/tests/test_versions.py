@@ -76,7 +76,8 @@ def test_reads_use_only_mounts_of_their_version(dataset, old, tmp_path):
     for mounted, other in [(old, dataset), (dataset, old), (dataset.at(2), dataset)]:
         with mounted.mount(tmp_path / "mount") as path:
             with mounted.as_file("readme") as own, other.as_file("readme") as foreign:
-                assert own.parent == path == mounted.path() != foreign.parent
+                assert path == mounted.path() != foreign.parent
+                assert (own.parent == path) == bool(mounted.pinned)
             assert (old.read_bytes("readme"), dataset.read_bytes("readme")) == (b"hello", b"changed")
 
 

@@ -77,6 +77,11 @@ def socket_mount(dataset_uid: str) -> Path | None:
     return next((one.directory for one in _usable_mount_points() if f"/{dataset_uid}/mount" in one.subtree), None)
 
 
+def is_input_of_step(volume: Path) -> bool:
+    """Whether this process is a step that only reads the volume, which then stays at one version."""
+    return "FLUVIAL_RESULT" in os.environ and bool(os.statvfs(volume).f_flag & os.ST_RDONLY)
+
+
 def volume(namespace: str, name: str, ref: str | None = None) -> Path | None:
     """The path of the volume of `NAME` or `NAME@REF`, in a pod or a process step. The hub has no object for it."""
     if "FLUVIAL_RESULT" in os.environ:

@@ -37,15 +37,15 @@ class Unchanged(io.FileIO):
 
     def readinto(self, buffer: Any) -> int:
         length = super().readinto(buffer)
-        self._check()
+        self.check()
         return length
 
     def readall(self) -> bytes:
         data = super().readall()
-        self._check()
+        self.check()
         return data
 
-    def _check(self) -> None:
+    def check(self) -> None:
         now = os.fstat(self.fileno())
         if (now.st_size, now.st_mtime_ns) != (self._opened.st_size, self._opened.st_mtime_ns):
             message = f"{self.name} has changed at the source since it was opened: call rescan(), and open it again"

@@ -228,14 +228,15 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
     def as_file(self, path: str) -> Iterator[Path]:
         """A real file or directory to read within the `with` block. Memory maps stay valid afterwards.
 
-        A file is the one in a mount or in the cache of this machine's agent. Without those it is a temporary download.
+        The block sees one version. The path is in a mount only if that is pinned to the version. Otherwise a directory
+        is a private copy in `$TMPDIR`, and so is a file, unless this machine's agent has it.
         """
         view, inner = self._locate(path)
         with ExitStack() as stack:
 
             def provide(view: Mounted | HostMount | Version | Source) -> Path:
-                view = view.current() if isinstance(view, HostMount) else view
-                if isinstance(view, Mounted):
+                view = view.steadiest() if isinstance(view, HostMount) else view
+                if isinstance(view, Mounted) and view.is_pinned:
                     view.stat(inner)
                     return view.directory / inner
                 # Keep the file's name, because loaders choose the format by the extension.

@@ -2,36 +2,93 @@
 
 A directory holds only copies, so that programs which pack it or copy it get the contents. A single file may be a link
 to a file that this process holds open, if nothing can be written through that link.
+
+The files never change afterwards, and all show the dataset at one moment.
 """
 
 from __future__ import annotations
 
 import os
 import posixpath
+import shutil
 import sys
+import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import IO
+from typing import IO, TypeAlias
 
-from .._util import Json
-from .file import MAX_READAHEAD, LocalFile, RemoteFile
+from .._util import Json, callers_level
+from ..errors import FluvialWarning, SourceChanged
+from .file import MAX_READAHEAD, LocalFile, RemoteFile, Unchanged
 from .source import Source
-from .view import MISSING, Version
+from .view import MISSING, Mounted, Version
 
 # A file of up to this size is copied if its link cannot be resolved to a path.
 MAX_COPIED_BYTES = 1 << 20
 # The request with which Linux makes one file share the blocks of another.
 FICLONE = 0x40049409
+# How often the files that have changed during a copy are copied again.
+MAX_ROUNDS = 8
+
+Files: TypeAlias = Mounted | Source | Version
 
 
-def provide(view: Version | Source, path: str, local: Path, held: ExitStack) -> None:
+def provide(view: Files, path: str, local: Path, held: ExitStack) -> None:
     """Recreates a file or directory at `local`. It stays valid until `held` is closed."""
-    for name, entry in _walk(view, path, view.stat(path)):
-        _create(view, name, entry, local / posixpath.relpath(f"/{name}", f"/{path}"), held if name == path else None)
+    if isinstance(view, Version):
+        for name, entry in _walk(view, path, view.stat(path)):
+            _create(view, name, entry, _place(name, path, local), held if name == path else None)
+        return
+    _snapshot(view, path, local, held)
+    if isinstance(view, Mounted) and view.is_writable():
+        held.callback(_warn_if_written, local, _stamps(local))
 
 
-def _walk(view: Version | Source, path: str, entry: Json, above: tuple[str, ...] = ()) -> Iterator[tuple[str, Json]]:
+def _place(name: str, top: str, local: Path) -> Path:
+    return local / posixpath.relpath(f"/{name}", f"/{top}")
+
+
+def _snapshot(view: Mounted | Source, path: str, local: Path, held: ExitStack) -> None:
+    """Copies files that may change meanwhile, until a listing finds them all as they were copied."""
+    copied: dict[str, Json] = {}
+    for _ in range(MAX_ROUNDS + 1):
+        top = view.stat(path)
+        # A file that is removed or replaced under the copy shows in the next listing.
+        with suppress(*MISSING, SourceChanged):
+            listed = dict(_walk(view, path, top))
+            if listed == copied:
+                return
+            for name in [name for name in reversed(copied) if copied[name] != listed.get(name)]:
+                _remove(_place(name, path, local))
+                del copied[name]
+            for name, entry in listed.items():
+                if name not in copied:
+                    _remove(target := _place(name, path, local))
+                    _create(view, name, entry, target, held if name == path else None)
+                    copied[name] = entry
+    message = f"{local.name!r} changes faster than it can be copied: pause its writers, or read a version with at()"
+    raise SourceChanged(message, "SourceChanged", 409)
+
+
+def _remove(local: Path) -> None:
+    if local.is_dir():
+        shutil.rmtree(local)
+    else:
+        local.unlink(missing_ok=True)
+
+
+def _stamps(local: Path) -> set[tuple[Path, int]]:
+    return {(path, path.lstat().st_mtime_ns) for path in (local, *local.rglob("*")) if path.is_file()}
+
+
+def _warn_if_written(local: Path, stamps: set[tuple[Path, int]]) -> None:
+    if _stamps(local) - stamps:
+        message = "as_file() gave a private copy, so what was written to it is lost: write below the dataset's path()"
+        warnings.warn(message, FluvialWarning, stacklevel=callers_level())
+
+
+def _walk(view: Files, path: str, entry: Json, above: tuple[str, ...] = ()) -> Iterator[tuple[str, Json]]:
     """The entry at `path` and all below it, parents first. Links are followed, and left out if they lead nowhere."""
     yield path, entry
     # A link to one of its own ancestors becomes an empty directory, which avoids a loop.
@@ -47,16 +104,21 @@ def _walk(view: Version | Source, path: str, entry: Json, above: tuple[str, ...]
         yield from _walk(view, below, child, (*above, real))
 
 
-def _create(view: Version | Source, path: str, entry: Json, local: Path, held: ExitStack | None) -> None:
+def _create(view: Files, path: str, entry: Json, local: Path, held: ExitStack | None) -> None:
     """Creates one entry. With `held`, a file is linked instead of copied if that is safe."""
     if entry["type"] == "directory":
         local.mkdir()
         return
     with ExitStack() as opened:
-        file = opened.enter_context(view.open(path, fetch=True) if isinstance(view, Version) else view.open(path))
-        if held and isinstance(file, LocalFile) and (link := _protected_link(file)):
+        file = view.open(path, fetch=True) if isinstance(view, Version) else view.open(path)
+        opened.enter_context(file)
+        may_change = isinstance(view, Mounted) and view.is_writable()
+        if held and not may_change and isinstance(file, LocalFile) and (link := _protected_link(file)):
             local.symlink_to(link)
             held.push(opened.pop_all())
+            if isinstance(raw := file.raw, Unchanged):
+                # This may be the source's own file, which nothing keeps from being rewritten in place.
+                held.push(lambda failure, *_: None if failure else raw.check())
             return
         local.touch(0o777 if entry.get("executable") else 0o666)
         with local.open("wb") as copy:

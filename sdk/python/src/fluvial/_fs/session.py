@@ -129,7 +129,7 @@ class Session:
         """Chooses how to read the dataset `named`, which is `NAME` or `NAME@REF`."""
         name, ref = split_reference(named)
         if volume := _host.volume(namespace, name, ref):
-            return Mounted(volume)
+            return Mounted(volume, is_pinned=bool(ref) or _host.is_input_of_step(volume))
         api, renewal = DATASET.path(namespace, name), old is not None
         if ref:
             root = self._ask("GET", f"{api}/tree", renewal, root=ref, stat=True)["root"]
@@ -168,7 +168,7 @@ class Session:
                 status, path = mount.get("status", {}), here.get(mount["metadata"]["uid"])
                 fits = status.get("phase") == "Mounted" and bool(mount["spec"].get("version")) == pinned
                 if path and fits and os.access(path, os.R_OK | os.X_OK):
-                    mounted = Mounted(path, version.cache if status.get("root") else None)
+                    mounted = Mounted(path, version.cache if status.get("root") else None, is_pinned=pinned)
                     shown[status.get("root")] = HostMount(mounted, mount["metadata"]["uid"], version)
         return shown.get(version.root) if pinned else shown.get(None) or shown.get(version.root)
 

@@ -74,14 +74,24 @@ def _named(descriptor: int, name: str) -> io.FileIO:
 def _described(found: os.stat_result) -> Json:
     if stat.S_ISDIR(found.st_mode):
         return {"type": "directory", "size": 0}
-    return {"type": "file", "size": found.st_size, "mtime": found.st_mtime}
+    entry = {"type": "file", "size": found.st_size, "mtime": found.st_mtime}
+    return entry | {"executable": True} if found.st_mode & stat.S_IXUSR else entry
 
 
 class Mounted:
     """A mount on this machine. Opening a file in its `cache` saves the round trip to the mount process."""
 
-    def __init__(self, directory: Path, cache: ShortCircuit | None = None) -> None:
+    def __init__(self, directory: Path, cache: ShortCircuit | None = None, *, is_pinned: bool = False) -> None:
         self.directory, self.cache = directory, cache
+        # Whether it stays at one version.
+        self.is_pinned = is_pinned
+
+    def is_writable(self) -> bool:
+        return not os.statvfs(self.directory).f_flag & os.ST_RDONLY
+
+    def real_path(self, path: str) -> str:
+        real = os.path.relpath(os.path.realpath(self._inside(path)), os.path.realpath(self.directory))
+        return "" if real == "." else real
 
     def _inside(self, path: str) -> str:
         """The path on this machine, unless a link leads it out of the dataset."""
@@ -297,6 +307,10 @@ class HostMount:
 
     def current(self) -> Mounted | Version:
         return self._mount if _host.is_mounted(self._uid) else self.version
+
+    def steadiest(self) -> Mounted | Version:
+        """Like `current`, but the version in place of a mount that may switch to the next one."""
+        return self.current() if self.is_live or self._mount.is_pinned else self.version
 
     def _either(self, call: Callable[[Mounted | Version], T], confirm: bool = False) -> T:
         try:
