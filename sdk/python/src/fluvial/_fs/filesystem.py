@@ -24,7 +24,7 @@ from .._config import Options
 from .._kinds import DATASET
 from .._util import Json, StrPath, compact
 from .._versions import split_reference
-from . import real_files
+from . import real_files, transactions
 from .file import MAX_READAHEAD, BlockFile
 from .latest import Latest
 from .options import version_in
@@ -66,6 +66,25 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _rebuild, (self._options, self._version)
+
+    @property
+    def transaction(self) -> transactions.Transaction:
+        """A `with` block whose files are stored only if it succeeds. Other threads and processes are not part of it."""
+        return transactions.Transaction(self)
+
+    def start_transaction(self) -> transactions.Transaction:
+        """Begins a transaction that lasts until `end_transaction`."""
+        transaction = self.transaction
+        transaction.start()
+        return transaction
+
+    @property
+    def _intrans(self) -> bool:
+        return transactions.current(self) is not None
+
+    @_intrans.setter
+    def _intrans(self, _: bool) -> None:
+        """The flag is derived, but fsspec initializes it."""
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
@@ -260,6 +279,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
     def _create(self, path: str, mode: str, autocommit: bool, options: Json) -> Any:
         if mode.replace("+", "", 1) not in ("wb", "xb", "ab", "rb"):
             raise ValueError(f"invalid mode: {mode!r}")
+        batch = transactions.current(self)
         writer, inner = self._writer(path, options)
         if isinstance(writer, Source):
             writer.check_writable()
@@ -279,8 +299,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                 file: StagedFile = unless_complete.enter_context(writer.create(inner, path, mode))
             else:
                 file = unless_complete.enter_context(StagedFile(path, mode, store, autocommit))
-            pending = self.transaction.files if self._intrans else ()
-            earlier = [one for one in pending if isinstance(one, StagedFile) and one.path == path]
+            earlier = [one for one in batch.waiting() if one.path == path] if batch else []
             if mode[0] in "ar" and not any(one.copy_to(file) for one in reversed(earlier)):
                 try:
                     old = writer.open(inner) if isinstance(writer, Source) else self.open(path)
@@ -292,6 +311,8 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                         shutil.copyfileobj(old, file, MAX_READAHEAD)
             file.seek(0, os.SEEK_END if mode[0] == "a" else os.SEEK_SET)
             unless_complete.pop_all()
+        if batch and not autocommit and not batch.add(file):
+            file.store_on_close()
         return file
 
     def put_file(

@@ -92,6 +92,9 @@ class StagedFile(io.BufferedIOBase):
         self._file.seek(position)
         return True
 
+    def store_on_close(self) -> None:
+        self._autocommit = True
+
     def close(self) -> None:
         super().close()
         if self._autocommit:
