@@ -2,11 +2,12 @@
 
 import errno
 import pickle
+from datetime import date, datetime, timedelta, timezone
 
 import fsspec
 import pandas as pd
 import pytest
-from support import cli, needs_root
+from support import cli, needs_root, until
 
 import fluvial
 from fluvial import _host
@@ -49,6 +50,26 @@ def test_every_way_to_name_a_version_reads_it(client, dataset, old, tmp_path):
     assert dataset.release().read_bytes("readme") == b"changed"
     with pytest.raises(fluvial.NoSuchVersion):
         dataset.untag("v1").at("v1")
+
+
+def test_a_datetime_names_the_version_of_its_time(dataset, storage, source):
+    dataset.sync(storage).run().wait()
+    first = dataset.tag("v1")
+    # The hub keeps whole seconds.
+    until(lambda: datetime.now(timezone.utc) > first.time + timedelta(seconds=1))
+    then = datetime.now(timezone.utc)
+    until(lambda: datetime.now(timezone.utc) > then + timedelta(seconds=1))
+    (source / "readme").write_text("changed")
+    dataset.sync(storage).run().wait()
+    tokyo = timezone(timedelta(hours=9))
+    for time in (then, then.astimezone(tokyo), then.replace(tzinfo=None), pd.Timestamp(then), first.time):
+        assert dataset.at(time).version_number == 1
+        assert [one["path"] for one in dataset.diff(time)] == ["readme"]
+        assert list(pd.read_csv(dataset.url("readme", version=time))) == ["hello"]
+        assert dataset.fs.cat(dataset.url("readme"), version=time) == b"hello"
+    assert dataset.tag("then", then).number == 1
+    with pytest.raises(fluvial.NoSuchVersion, match="2020-02-03"):
+        dataset.at(date(2020, 2, 3))
 
 
 def test_nothing_falls_back_to_the_newest_data(dataset, source):

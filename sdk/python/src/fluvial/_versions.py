@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import date, datetime, timezone
 from typing import TypeAlias
 
 from ._util import Json, parse_time
@@ -86,15 +86,18 @@ class Lineage:
     downstream: list[Job]
 
 
-Ref: TypeAlias = int | str | Version
+Ref: TypeAlias = int | str | Version | datetime | date
 
 
 def reference(ref: Ref) -> str:
-    """The text that names a version after the `@` of `NAME@REF`."""
+    """The text that names a version after the `@` of `NAME@REF`. A time without a zone is in UTC, as in a query."""
     if isinstance(ref, bool) or not isinstance(ref, Ref):
-        raise TypeError(f"a version is named by its number, a tag or its root hash, not by {ref!r}")
+        raise TypeError(f"a version is named by its number, a tag, its root hash or a time, not by {ref!r}")
+    if isinstance(ref, datetime):
+        in_utc = ref if ref.utcoffset() is None else ref.astimezone(timezone.utc)
+        return f"{in_utc.replace(tzinfo=None).isoformat()}Z"
     if not (text := str(ref.number if isinstance(ref, Version) else ref)) or "/" in text or "@" in text:
-        raise ValueError(f"{text!r} is not a version: give its number, a tag or its root hash")
+        raise ValueError(f"{text!r} is not a version: give its number, a tag, its root hash or a time")
     return text
 
 

@@ -251,8 +251,9 @@ class Dataset(Resource, Steps):
         return self._hub.rows(f"{self._path}/diff", to=self._ref(), renames=renames or None, **{"from": older})
 
     def at(self, version: Ref) -> Self:
-        """The dataset at one version: a number, a tag, or a root hash or its start. Raises `NoSuchVersion`.
+        """The dataset at one version: a number, a tag, a root hash or its start, or a time. Raises `NoSuchVersion`.
 
+        A `datetime` without a zone is in UTC.
         Reads, URLs, mounts, placements and flows of the result keep that version, even if the tag is moved.
         """
         found = self._call("GET", "versions", version=reference(version))
