@@ -14,11 +14,8 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 from .. import _kinds as kinds
 from .._config import Options
 from .._manifests import load_manifests
-from .._passwords import repository_password
-from .._query import Parameter, QueryResult, bind
 from .._rules import RuleOptions, RulePlan, has_locations, rule_spec
 from .._specs import (
-    SYSTEM_NAMESPACE,
     Backend,
     BackendOptions,
     Choice,
@@ -32,14 +29,14 @@ from .._specs import (
     is_uri,
     location_uri,
     mounts,
-    name_of,
     names_of,
     selector_text,
 )
 from .._util import Json, StrPath, as_list, compact, merged
 from .._versions import split_reference
-from ..errors import FluvialError, FluvialWarning, Forbidden, NotFound
+from ..errors import FluvialWarning, Forbidden, NotFound
 from .administration import AsyncAdministration
+from .catalog import AsyncCatalog
 from .dataset import DESCRIPTION, AsyncDataset
 from .flow import AsyncFlow
 from .infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
@@ -47,6 +44,7 @@ from .locations import as_command_failure, ask_about
 from .resource import AsyncResource
 from .rules import AsyncCopyRule, apply_rule, protect_locations
 from .run import AsyncRun
+from .storages import AsyncStorages
 from .syncing import sync_and_wait
 from .transport import AsyncTransport
 from .watch import EventType, changes
@@ -73,7 +71,7 @@ class AsyncEvent(NamedTuple):
     resource: AsyncResource
 
 
-class AsyncClient(AsyncAdministration):
+class AsyncClient(AsyncAdministration, AsyncCatalog, AsyncStorages):
     """A connection to a hub. It can be pickled, and used after a fork.
 
     Without arguments it uses `$FLUVIAL_KUBECONFIG`, else `$FLUVIAL_SERVER`, else a pod's
@@ -222,122 +220,6 @@ class AsyncClient(AsyncAdministration):
     async def list_clusters(self, *, labels: Selector | None = None) -> list[AsyncCluster]:
         """Lists the member clusters of the fleet."""
         return await AsyncCluster._list(self._hub, kinds.CLUSTER, "", labels)
-
-    async def get_storage(self, name: str) -> AsyncStorage:
-        """Gets a storage, or raises `NotFound`."""
-        return await AsyncStorage._get(self._hub, kinds.STORAGE, "", name)
-
-    async def list_storages(self, *, labels: Selector | None = None) -> list[AsyncStorage]:
-        """Lists the storages, which hold the copies of datasets."""
-        return await AsyncStorage._list(self._hub, kinds.STORAGE, "", labels)
-
-    async def create_storage(
-        self,
-        name: str,
-        location: StrPath,
-        *,
-        cluster: str | Named | None = None,
-        options: BackendOptions | None = None,
-        capacity: int | None = None,
-        cloud: str | None = None,
-        region: str | None = None,
-        price_per_gb_month: float | None = None,
-        price_per_thousand_reads: float | None = None,
-        price_per_thousand_writes: float | None = None,
-        price_per_gb_restored: float | None = None,
-        price_per_thousand_restores: float | None = None,
-        check_every: str | None = None,
-        check: bool = True,
-        exist_ok: bool = False,
-    ) -> AsyncStorage:
-        """Registers a directory or bucket as a place for copies.
-
-        Args:
-            name: Unique in the fleet.
-            location: A directory, or a URI such as `s3://bucket/prefix`.
-            cluster: The cluster that it belongs to. Optional if there is only one.
-            options: As for `create_dataset`.
-            capacity: The most bytes to keep there.
-            cloud: The cloud that it is in, for links and their prices.
-            region: Its region in that cloud.
-            price_per_gb_month: The price of keeping a GB for a month.
-            price_per_thousand_reads: The price of 1,000 requests that read.
-            price_per_thousand_writes: The price of 1,000 requests that write, copy or list.
-            price_per_gb_restored: The price of restoring a GB of archived objects.
-            price_per_thousand_restores: The price of 1,000 requests that restore an archived object.
-            check_every: The pause between two checks that the storage answers and has its copies, such as `1m`.
-            check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
-            exist_ok: Return the storage if it exists with these settings.
-
-        """
-        backend = Backend(f"{name}-storage-options", options, SYSTEM_NAMESPACE)
-        spec = compact(uri=location_uri(location), cluster=await self._cluster(cluster), capacityBytes=capacity)
-        spec |= compact(cloud=cloud, region=region, checkEvery=check_every, pricePerGbMonth=price_per_gb_month)
-        spec |= compact(
-            pricePerThousandReads=price_per_thousand_reads, pricePerThousandWrites=price_per_thousand_writes
-        )
-        spec |= compact(pricePerGbRestored=price_per_gb_restored, pricePerThousandRestores=price_per_thousand_restores)
-        manifest = kinds.STORAGE.manifest("", name, spec | backend.fields())
-        return await AsyncStorage._create(
-            self._hub, kinds.STORAGE, manifest, backend, exist_ok=exist_ok, wait=self._hub.timeout if check else None
-        )
-
-    async def get_repository(self, name: str) -> AsyncRepository:
-        """Gets a backup repository, or raises `NotFound`."""
-        return await AsyncRepository._get(self._hub, kinds.REPOSITORY, "", name)
-
-    async def list_repositories(self, *, labels: Selector | None = None) -> list[AsyncRepository]:
-        """Lists the backup repositories."""
-        return await AsyncRepository._list(self._hub, kinds.REPOSITORY, "", labels)
-
-    async def create_repository(
-        self,
-        name: str,
-        location: StrPath,
-        *,
-        password: str | None = None,
-        password_file: StrPath | None = None,
-        cluster: str | Named | None = None,
-        options: BackendOptions | None = None,
-        keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
-        keep_within: str | None = None,
-        exist_ok: bool = False,
-        wait: bool = True,
-        timeout: float = 600,
-    ) -> AsyncRepository:
-        """Opens a restic repository for backups, and initializes it if it is new.
-
-        Args:
-            name: Unique in the fleet.
-            location: A directory, or a URI such as `s3://bucket/prefix`.
-            password: Encrypts the backups. They are lost without it.
-            password_file: Instead of `password`: a file, which is read as restic reads it.
-            cluster: The cluster that accesses the repository. A directory needs one, unless the fleet has only one.
-            options: As for `create_dataset`.
-            keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
-            keep_within: Also keep all snapshots within this time of the newest, such as `30d`.
-            exist_ok: Return the repository if it exists with these settings.
-            wait: Wait until the repository is open. If that fails, `NotReady` is raised and it is removed again.
-            timeout: Seconds to wait.
-
-        """
-        backend, uri = Backend(f"{name}-repository-options", options, SYSTEM_NAMESPACE), location_uri(location)
-        password, untrimmed = repository_password(password, password_file)
-        if untrimmed:
-            backend.credentials["password.untrimmed"] = untrimmed
-        spec = backend.fields() | compact(
-            uri=uri,
-            cluster=await self._cluster(cluster) if cluster or uri.startswith("file://") else None,
-            create=True,
-            passwordSecretRef=backend.reference("repository-password"),
-            retention={f"keep{period.title()}": count for period, count in (keep or {}).items()}
-            | compact(keepWithin=keep_within),
-        )
-        backend.credentials["repository-password"] = password
-        manifest = kinds.REPOSITORY.manifest("", name, spec)
-        return await AsyncRepository._create(
-            self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
-        )
 
     async def get_placement(self, name: str, namespace: str | None = None) -> AsyncPlacement:
         """Gets a placement, or raises `NotFound`."""
@@ -587,49 +469,6 @@ class AsyncClient(AsyncAdministration):
             runs += await AsyncRun._list(self._hub, kind, namespace or self.namespace, labels)
         return sorted(runs, key=lambda run: run.manifest["metadata"]["creationTimestamp"])
 
-    async def query(self, sql: str, *parameters: Parameter, stale: bool = False) -> QueryResult:
-        """Runs one `SELECT` over the catalog, which describes the fleet and not the files' contents.
-
-        Args:
-            sql: The statement. `tables` lists the tables.
-            parameters: A value for each `?`. A `datetime` without a zone is in UTC.
-            stale: Accept an answer that may lag, which also works without a quorum.
-
-        """
-        body = {"sql": bind(sql, parameters), "format": "table", "consistency": "stale" if stale else "linearizable"}
-        return QueryResult(await self._hub.request("POST", kinds.QUERY, body, compare="true"))
-
-    async def tables(self) -> dict[str, dict[str, str]]:
-        """The catalog's tables, with the type of each column."""
-        tables = (await self._hub.request("GET", f"{kinds.QUERY}/schema"))["tables"]
-        return {table["name"]: {column["name"]: column["type"] for column in table["columns"]} for table in tables}
-
-    async def search(
-        self,
-        text: str,
-        *,
-        only: Literal["datasets", "files"] | None = None,
-        all_versions: bool = False,
-        namespace: str = "*",
-        limit: int = 50,
-    ) -> dict[str, list[Json]]:
-        """Finds `datasets` and `files`, up to `limit` of each, by words or by a file's digest. Runs the CLI.
-
-        The order and case of the words do not matter.
-        """
-        flags: Json = {"namespace": None if namespace == "*" else namespace, **({only: True} if only else {})}
-        return dict(
-            await self._hub.command("search", text, all_versions=all_versions, limit=limit, output="json", **flags)
-        )
-
-    async def export_catalog(self, to: str | Named, *, name: str | None = None, all_versions: bool = False) -> Json:
-        """Writes every table as Parquet to `_catalog/NAME` in a storage. Returns its `uri` and `tables`."""
-        path = f"{kinds.STORAGE.path('', name_of(to))}/export"
-        answer = await self._hub.request("POST", path, {"name": name, "allVersions": all_versions})
-        if "tables" not in answer:
-            raise FluvialError(answer["message"], answer.get("reason", ""))
-        return answer
-
     async def get_resource(self, kind: str, name: str, namespace: str | None = None) -> AsyncResource:
         """An object of any kind, such as `Link` or `AlluxioRuntime`."""
         found = await self._hub.kind(kind)
@@ -690,14 +529,6 @@ class AsyncClient(AsyncAdministration):
             path = kind.collection(manifest["metadata"].get("namespace", ""))
             return _class(kind)(self._hub, kind, await self._hub.request("POST", path, manifest, dryRun=dry_run))
         return await _class(kind)._create(self._hub, kind, manifest)
-
-    async def _cluster(self, given: str | Named | None) -> str:
-        if given:
-            return name_of(given)
-        names = [cluster.name for cluster in await self.list_clusters()]
-        if len(names) != 1:
-            raise ValueError(f"the fleet has {len(names)} clusters: pass cluster=, such as one of {names[:10]}")
-        return names[0]
 
 
 def _class(kind: kinds.Kind) -> type[AsyncResource]:

@@ -1,0 +1,151 @@
+"""The client's methods for the places that hold copies and backups."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal
+
+from .. import _kinds as kinds
+from .._passwords import repository_password
+from .._specs import (
+    SYSTEM_NAMESPACE,
+    Backend,
+    BackendOptions,
+    Named,
+    Selector,
+    location_uri,
+    name_of,
+)
+from .._util import StrPath, compact
+from .infrastructure import AsyncCluster, AsyncRepository, AsyncStorage
+from .transport import AsyncTransport
+
+
+class AsyncStorages:
+    """The client's methods for storages and backup repositories."""
+
+    _hub: AsyncTransport
+
+    async def get_storage(self, name: str) -> AsyncStorage:
+        """Gets a storage, or raises `NotFound`."""
+        return await AsyncStorage._get(self._hub, kinds.STORAGE, "", name)
+
+    async def list_storages(self, *, labels: Selector | None = None) -> list[AsyncStorage]:
+        """Lists the storages, which hold the copies of datasets."""
+        return await AsyncStorage._list(self._hub, kinds.STORAGE, "", labels)
+
+    async def create_storage(
+        self,
+        name: str,
+        location: StrPath,
+        *,
+        cluster: str | Named | None = None,
+        options: BackendOptions | None = None,
+        capacity: int | None = None,
+        cloud: str | None = None,
+        region: str | None = None,
+        price_per_gb_month: float | None = None,
+        price_per_thousand_reads: float | None = None,
+        price_per_thousand_writes: float | None = None,
+        price_per_gb_restored: float | None = None,
+        price_per_thousand_restores: float | None = None,
+        check_every: str | None = None,
+        check: bool = True,
+        exist_ok: bool = False,
+    ) -> AsyncStorage:
+        """Registers a directory or bucket as a place for copies.
+
+        Args:
+            name: Unique in the fleet.
+            location: A directory, or a URI such as `s3://bucket/prefix`.
+            cluster: The cluster that it belongs to. Optional if there is only one.
+            options: As for `create_dataset`.
+            capacity: The most bytes to keep there.
+            cloud: The cloud that it is in, for links and their prices.
+            region: Its region in that cloud.
+            price_per_gb_month: The price of keeping a GB for a month.
+            price_per_thousand_reads: The price of 1,000 requests that read.
+            price_per_thousand_writes: The price of 1,000 requests that write, copy or list.
+            price_per_gb_restored: The price of restoring a GB of archived objects.
+            price_per_thousand_restores: The price of 1,000 requests that restore an archived object.
+            check_every: The pause between two checks that the storage answers and has its copies, such as `1m`.
+            check: Write a test file. If that fails, `NotReady` is raised and the storage is removed again.
+            exist_ok: Return the storage if it exists with these settings.
+
+        """
+        backend = Backend(f"{name}-storage-options", options, SYSTEM_NAMESPACE)
+        spec = compact(uri=location_uri(location), cluster=await self._cluster(cluster), capacityBytes=capacity)
+        spec |= compact(cloud=cloud, region=region, checkEvery=check_every, pricePerGbMonth=price_per_gb_month)
+        spec |= compact(
+            pricePerThousandReads=price_per_thousand_reads, pricePerThousandWrites=price_per_thousand_writes
+        )
+        spec |= compact(pricePerGbRestored=price_per_gb_restored, pricePerThousandRestores=price_per_thousand_restores)
+        manifest = kinds.STORAGE.manifest("", name, spec | backend.fields())
+        return await AsyncStorage._create(
+            self._hub, kinds.STORAGE, manifest, backend, exist_ok=exist_ok, wait=self._hub.timeout if check else None
+        )
+
+    async def get_repository(self, name: str) -> AsyncRepository:
+        """Gets a backup repository, or raises `NotFound`."""
+        return await AsyncRepository._get(self._hub, kinds.REPOSITORY, "", name)
+
+    async def list_repositories(self, *, labels: Selector | None = None) -> list[AsyncRepository]:
+        """Lists the backup repositories."""
+        return await AsyncRepository._list(self._hub, kinds.REPOSITORY, "", labels)
+
+    async def create_repository(
+        self,
+        name: str,
+        location: StrPath,
+        *,
+        password: str | None = None,
+        password_file: StrPath | None = None,
+        cluster: str | Named | None = None,
+        options: BackendOptions | None = None,
+        keep: Mapping[Literal["last", "hourly", "daily", "weekly", "monthly", "yearly"], int] | None = None,
+        keep_within: str | None = None,
+        exist_ok: bool = False,
+        wait: bool = True,
+        timeout: float = 600,
+    ) -> AsyncRepository:
+        """Opens a restic repository for backups, and initializes it if it is new.
+
+        Args:
+            name: Unique in the fleet.
+            location: A directory, or a URI such as `s3://bucket/prefix`.
+            password: Encrypts the backups. They are lost without it.
+            password_file: Instead of `password`: a file, which is read as restic reads it.
+            cluster: The cluster that accesses the repository. A directory needs one, unless the fleet has only one.
+            options: As for `create_dataset`.
+            keep: The snapshots to keep per dataset, such as `{"daily": 7}`. Default: all.
+            keep_within: Also keep all snapshots within this time of the newest, such as `30d`.
+            exist_ok: Return the repository if it exists with these settings.
+            wait: Wait until the repository is open. If that fails, `NotReady` is raised and it is removed again.
+            timeout: Seconds to wait.
+
+        """
+        backend, uri = Backend(f"{name}-repository-options", options, SYSTEM_NAMESPACE), location_uri(location)
+        password, untrimmed = repository_password(password, password_file)
+        if untrimmed:
+            backend.credentials["password.untrimmed"] = untrimmed
+        spec = backend.fields() | compact(
+            uri=uri,
+            cluster=await self._cluster(cluster) if cluster or uri.startswith("file://") else None,
+            create=True,
+            passwordSecretRef=backend.reference("repository-password"),
+            retention={f"keep{period.title()}": count for period, count in (keep or {}).items()}
+            | compact(keepWithin=keep_within),
+        )
+        backend.credentials["repository-password"] = password
+        manifest = kinds.REPOSITORY.manifest("", name, spec)
+        return await AsyncRepository._create(
+            self._hub, kinds.REPOSITORY, manifest, backend, exist_ok=exist_ok, wait=timeout if wait else None
+        )
+
+    async def _cluster(self, given: str | Named | None) -> str:
+        if given:
+            return name_of(given)
+        names = [cluster.name for cluster in await AsyncCluster._list(self._hub, kinds.CLUSTER, "")]
+        if len(names) != 1:
+            raise ValueError(f"the fleet has {len(names)} clusters: pass cluster=, such as one of {names[:10]}")
+        return names[0]
