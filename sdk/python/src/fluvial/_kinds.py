@@ -9,6 +9,7 @@ from ._util import Json, compact
 FLUID = "data.fluid.io/v1alpha1"
 FLUVIAL = "fluvial.io/v1alpha1"
 QUERY = f"/apis/{FLUVIAL}/query"
+SEARCH = f"/apis/{FLUVIAL}/search"
 HUBS = f"/apis/{FLUVIAL}/hubs"
 TOKENS = f"/apis/{FLUVIAL}/tokens"
 

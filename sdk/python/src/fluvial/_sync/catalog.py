@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import warnings
 from typing import Literal
 
 from .. import _kinds as kinds
@@ -11,8 +12,8 @@ from .._specs import (
     Named,
     name_of,
 )
-from .._util import Json
-from ..errors import FluvialError
+from .._util import Json, callers_level
+from ..errors import FluvialError, FluvialWarning
 from .transport import Transport
 
 
@@ -48,12 +49,22 @@ class Catalog:
         namespace: str = "*",
         limit: int = 50,
     ) -> dict[str, list[Json]]:
-        """Finds `datasets` and `files`, up to `limit` of each, by words or by a file's digest. Runs the CLI.
+        """Finds `datasets` and `files`, up to `limit` of each and the best first, by words or by a file's digest.
 
-        The order and case of the words do not matter.
+        The order, case and accents of the words do not matter. A dataset's `matches` say where it has them: each has
+        the `text` and its `field`, such as `name`, `description`, `column` or `readme`.
         """
-        flags: Json = {"namespace": None if namespace == "*" else namespace, **({only: True} if only else {})}
-        return dict(self._hub.command("search", text, all_versions=all_versions, limit=limit, output="json", **flags))
+        if only not in (None, "datasets", "files"):
+            raise ValueError(f"only is 'datasets' or 'files', not {only!r}")
+        scope = {
+            "namespace": None if namespace == "*" else namespace,
+            "only": only,
+            "allVersions": all_versions or None,
+        }
+        answer = self._hub.request("GET", kinds.SEARCH, text=text, limit=limit, **scope)
+        for warning in answer.get("warnings", []):
+            warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
+        return {"datasets": answer.get("datasets", []), "files": answer.get("files", [])}
 
     def export_catalog(self, to: str | Named, *, name: str | None = None, all_versions: bool = False) -> Json:
         """Writes every table as Parquet to `_catalog/NAME` in a storage. Returns its `uri` and `tables`."""
