@@ -31,6 +31,7 @@ PINNED = [Dataset.at, {"root": "version"}]
 # a text with spaces there says why there is none.
 COUNTERPARTS = {
     "dataset create": [Client.create_dataset, {"mount": "source", "access-mode": "writable"}],
+    "dataset annotate": [Dataset.describe, Dataset.set_owner, Dataset.set_read_contents],
     "dataset set-source": [Dataset.set_source, {"mount": "source"}],
     **{name: [Client.ls, FS.ls, *PINNED, ACCESS, TOTAL, {"long": "detail"}] for name in ("ls", "dataset ls")},
     "dataset cat": [Dataset.read_bytes, *PINNED],

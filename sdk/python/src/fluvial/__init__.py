@@ -8,6 +8,7 @@
 and writes `fluvial://NAMESPACE/DATASET/PATH`.
 """
 
+from ._about import About, Column, ColumnChange, Reader, Readme, Table
 from ._async.client import AsyncClient, AsyncEvent
 from ._async.dataset import AsyncDataset
 from ._async.flow import AsyncFlow
@@ -58,6 +59,7 @@ from .errors import (
 from .triggers import Cron, OnEvent
 
 __all__ = [
+    "About",
     "AlreadyExists",
     "ApiError",
     "AsyncClient",
@@ -76,6 +78,8 @@ __all__ = [
     "Cause",
     "Client",
     "Cluster",
+    "Column",
+    "ColumnChange",
     "CommandFailed",
     "ConfigError",
     "Conflict",
@@ -103,6 +107,8 @@ __all__ = [
     "Placement",
     "Progress",
     "QueryResult",
+    "Reader",
+    "Readme",
     "Repository",
     "Resource",
     "RuleOptions",
@@ -112,6 +118,7 @@ __all__ = [
     "SourceChanged",
     "StepOptions",
     "Storage",
+    "Table",
     "Timeout",
     "Unauthorized",
     "Unavailable",

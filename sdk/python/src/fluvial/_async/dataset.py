@@ -14,6 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal, overload
 
 from .. import _host
 from .. import _kinds as kinds
+from .._about import About, ColumnChange
 from .._fs.agent import S3Access
 from .._fs.changes import flush, wait_for_scan
 from .._fs.filesystem import FluvialFileSystem
@@ -34,7 +35,8 @@ from .._specs import (
 )
 from .._util import Json, StrPath, as_list, async_call, compact
 from .._versions import Job, Lineage, Ref, Version, reference
-from ..errors import FluvialWarning, Forbidden, NotFound
+from ..errors import FluvialWarning, Forbidden, NotFound, NotReady, Timeout
+from .contents import described, request_digests, wait_for_digests
 from .flow import AsyncFlow, AsyncSteps
 from .infrastructure import AsyncMount, AsyncPlacement
 from .objects import AsyncObjects
@@ -50,6 +52,8 @@ UNREADABLE_SECONDS = 5.0
 # How long a tag or a diff waits for its scan.
 SCAN_SECONDS = 3600
 DESCRIPTION = "fluvial.io/description"
+OWNER = "fluvial.io/owner"
+READ_CONTENTS = "fluvial.io/read-contents"
 
 
 class AsyncDataset(AsyncResource, AsyncSteps):
@@ -82,6 +86,12 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     def description(self) -> str:
         """The dataset's description. Change it with `describe`."""
         return str(self.manifest["metadata"].get("annotations", {}).get(DESCRIPTION, ""))
+
+    @property
+    def owner(self) -> str:
+        """Who answers for the dataset: its creator, until `set_owner` names somebody else."""
+        annotations = self.manifest["metadata"].get("annotations", {})
+        return str(annotations.get(OWNER) or annotations.get("fluvial.io/creator", ""))
 
     @property
     def files(self) -> int:
@@ -169,11 +179,18 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         await self._until_usable(timeout)
         return self
 
-    async def rescan(self, *, wait: bool = True, timeout: float = 600) -> Self:
-        """Lists the sources again, which makes a new version if they have changed."""
-        request = await self._request_work("rescan-requested")
+    async def rescan(self, *, digests: bool = False, wait: bool = True, timeout: float = 600) -> Self:
+        """Lists the sources again, which makes a new version if they have changed.
+
+        With `digests`, the files that have no digest are then read in place, so that the catalog finds duplicates.
+        """
+        deadline = time.monotonic() + timeout
+        request = await request_digests(self) if digests else await self._request_work("rescan-requested")
         if wait:
             await self._until_usable(timeout, request)
+        if wait and digests:
+            await wait_for_digests(self, request, max(0, deadline - time.monotonic()))
+            expire_views()
         return self
 
     async def report(self) -> list[dict[str, str]]:
@@ -249,6 +266,32 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         older = (await since.wait()).version if isinstance(since, AsyncDataset) else reference(since)
         return await self._hub.rows(f"{self._path}/diff", to=self._ref(), renames=renames or None, **{"from": older})
 
+    async def column_changes(self, since: Ref, *, timeout: float = 600) -> list[ColumnChange]:
+        """The columns that were added, removed or given another type since an earlier version.
+
+        Like `diff`, it scans first. Raises `NotReady` if the columns of either version are not known.
+        """
+        older = reference(since)
+        await self._scan_now()
+        answer = await described(self, timeout, version=self._ref(), since=older)
+        why = answer.get("columnChangesNote") or answer.get("contentsMessage") or answer["contentsState"]
+        if answer["contentsState"] == "Pending":
+            raise Timeout(f"the tables of {self.name!r} are not read after {timeout:g} s: {why}")
+        if answer.get("columnChanges") is None:
+            raise NotReady(f"the columns of {self.name!r} cannot be compared: {why}", answer["contentsState"])
+        if note := answer.get("columnChangesNote"):
+            warnings.warn(note, FluvialWarning, stacklevel=2)
+        return [ColumnChange._parse(change) for change in answer["columnChanges"]]
+
+    async def about(self, *, timeout: float = 60) -> About:
+        """The dataset's owner, readers, tables and README.
+
+        An agent reads the tables a moment after each scan. If that takes longer than `timeout` seconds, the result's
+        `contents_state` is `Pending`.
+        """
+        await self._flush_own_writes()
+        return About._parse(await described(self, timeout, version=self._ref()))
+
     async def at(self, version: Ref) -> Self:
         """The dataset at one version: a number, a tag, a root hash or its start, or a time. Raises `NoSuchVersion`.
 
@@ -311,6 +354,14 @@ class AsyncDataset(AsyncResource, AsyncSteps):
     async def describe(self, description: str | None) -> Self:
         """Sets the description that the catalog shows and searches. `None` removes it."""
         return await self.patch({"metadata": {"annotations": {DESCRIPTION: description}}})
+
+    async def set_owner(self, owner: str | None) -> Self:
+        """Names who answers for the dataset, such as a team. This grants no rights. `None` goes back to the creator."""
+        return await self.patch({"metadata": {"annotations": {OWNER: owner}}})
+
+    async def set_read_contents(self, read_contents: bool) -> Self:
+        """Sets whether an agent reads the files' columns and the README after each scan."""
+        return await self.patch({"metadata": {"annotations": {READ_CONTENTS: "true" if read_contents else "false"}}})
 
     async def share(self, *users: str, groups: str | Iterable[str] = ()) -> list[str]:
         """Lets users and groups read and mount the dataset. Returns everybody with whom it is shared."""

@@ -38,7 +38,7 @@ from .._versions import split_reference
 from ..errors import FluvialWarning, Forbidden, NotFound
 from .administration import Administration
 from .catalog import Catalog
-from .dataset import DESCRIPTION, Dataset
+from .dataset import DESCRIPTION, OWNER, READ_CONTENTS, Dataset
 from .flow import Flow
 from .infrastructure import Cluster, Mount, Placement, Repository, Storage
 from .locations import as_command_failure, ask_about
@@ -147,6 +147,8 @@ class Client(Administration, Catalog, Storages):
         region: str | None = None,
         writable: bool = False,
         description: str | None = None,
+        owner: str | None = None,
+        read_contents: bool = True,
         labels: Mapping[str, str] | None = None,
         rescan_every: str | None = None,
         spec: Mapping[str, Any] | None = None,
@@ -171,6 +173,8 @@ class Client(Administration, Catalog, Storages):
             writable: Programs, mounts and processes may write to the source. A missing directory is created, if a
                 member runs on this machine.
             description: What the dataset holds, for the catalog and its search.
+            owner: Who answers for it, such as a team. Default: the user who creates it.
+            read_contents: Let an agent read the files' columns and the README after each scan.
             labels: Labels by which placements and rules can select the dataset.
             rescan_every: An interval such as `10m`.
             spec: More fields of the spec, as in YAML.
@@ -191,6 +195,8 @@ class Client(Administration, Catalog, Storages):
             "fluvial.io/rescan-every": rescan_every,
             "fluvial.io/source-clusters": ",".join(names_of(clusters)) or None,
             DESCRIPTION: description,
+            OWNER: owner,
+            READ_CONTENTS: None if read_contents else "false",
         }
         manifest = kinds.DATASET.manifest(
             namespace or self.namespace,
