@@ -62,20 +62,52 @@ class Version:
 
 @dataclass(frozen=True)
 class Job:
-    """A process that has ended, with the versions that it read and wrote as `NAME@NUMBER`."""
+    """A process that has ended. Its versions are `NAME@NUMBER`, or `NAMESPACE/NAME@NUMBER` in another namespace.
+
+    Attributes:
+        name: The name of the process, or of the job that a client reported.
+        creator: The user who started or reported it.
+        time: When it ended.
+        inputs: The versions that it read.
+        outputs: The versions that it wrote.
+        failed: Whether it failed, after it had written.
+        reported: Whether a client reported it. Otherwise Fluvial ran it.
+        other_inputs: What it read that is not a dataset, such as a table in a database.
+        inherited_by: Later versions that still have files which it wrote.
+        deleted_inputs: Those `inputs` whose dataset was deleted. A dataset that has the name now is another one.
+
+    """
 
     name: str
     creator: str
     time: datetime
     inputs: list[str]
     outputs: list[str]
+    failed: bool = False
+    reported: bool = False
+    other_inputs: list[str] = field(default_factory=list)
+    inherited_by: list[str] = field(default_factory=list)
+    deleted_inputs: list[str] = field(default_factory=list)
 
     @classmethod
     def _parse(cls, item: Json) -> Job:
-        inputs, outputs = (
-            [f"{one['dataset']}@{one['version']}" for one in item.get(side, [])] for side in ("inputs", "outputs")
+        inputs = item.get("inputs", [])
+        return cls(
+            name=item["name"],
+            creator=item.get("creator", ""),
+            time=parse_time(item["time"]),
+            inputs=[_version_name(one) for one in inputs],
+            outputs=[_version_name(one) for one in item.get("outputs", [])],
+            failed=item.get("failed", False),
+            reported=item.get("reported", False),
+            other_inputs=item.get("otherInputs", []),
+            inherited_by=[_version_name(one) for one in item.get("inheritedBy", [])],
+            deleted_inputs=[_version_name(one) for one in inputs if one.get("deleted")],
         )
-        return cls(item["name"], item.get("creator", ""), parse_time(item["time"]), inputs, outputs)
+
+
+def _version_name(item: Json) -> str:
+    return f"{item.get('namespace') or ''}/{item['dataset']}@{item['version']}".lstrip("/")
 
 
 @dataclass(frozen=True)
