@@ -12,7 +12,7 @@ RULES = {
     r"\basync (def|for|with)\b": r"\1",
     r"\bawait ": "",
     r"\bAsyncGenerator\[(.*), None\]": r"Generator[\1, None, None]",
-    r"\bAsync(?=[A-Z])": "",
+    r"\bAsync(?=[A-Z])|(?<=\bAbstract)Async": "",
     r"\basync(?=contextmanager)|\basync_": "",
     r"\b__a(enter|exit)__": r"__\1__",
     r"\ba(close|closing|read|iter_\w+)\b": r"\1",

@@ -14,6 +14,7 @@ from ._async.dataset import AsyncDataset
 from ._async.flow import AsyncFlow
 from ._async.infrastructure import AsyncCluster, AsyncMount, AsyncPlacement, AsyncRepository, AsyncStorage
 from ._async.objects import AsyncObjects
+from ._async.recording import AsyncRecording
 from ._async.resource import AsyncResource
 from ._async.rules import AsyncCopyRule
 from ._async.run import AsyncRun
@@ -30,6 +31,7 @@ from ._sync.dataset import Dataset
 from ._sync.flow import Flow
 from ._sync.infrastructure import Cluster, Mount, Placement, Repository, Storage
 from ._sync.objects import Objects
+from ._sync.recording import Recording
 from ._sync.resource import Resource
 from ._sync.rules import CopyRule
 from ._sync.run import Run
@@ -71,6 +73,7 @@ __all__ = [
     "AsyncMount",
     "AsyncObjects",
     "AsyncPlacement",
+    "AsyncRecording",
     "AsyncRepository",
     "AsyncResource",
     "AsyncRun",
@@ -109,6 +112,7 @@ __all__ = [
     "QueryResult",
     "Reader",
     "Readme",
+    "Recording",
     "Repository",
     "Resource",
     "RuleOptions",

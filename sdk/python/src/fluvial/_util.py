@@ -71,7 +71,7 @@ def require(module: str, extra: str) -> ModuleType:
 def callers_level() -> int:
     """The `stacklevel` of the nearest code outside this package."""
     modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_stack(sys._getframe()))
-    return next((level for level, name in enumerate(modules) if not name.startswith("fluvial.")), 1)
+    return next((level for level, name in enumerate(modules) if not name.startswith(("fluvial.", "contextlib"))), 1)
 
 
 def compact(**fields: Any) -> Json:

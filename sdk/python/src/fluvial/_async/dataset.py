@@ -551,10 +551,17 @@ class AsyncDataset(AsyncResource, AsyncSteps):
 
     async def _scan_now(self) -> None:
         """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
+        if why := await self._scan():
+            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
+            warnings.warn(message, FluvialWarning, stacklevel=3)
+
+    async def _scan(self) -> str | None:
+        """Scans the sources, or returns why it cannot."""
         await self._flush_own_writes()
         if self.pinned:
-            return
+            return None
         deadline = time.monotonic() + SCAN_SECONDS
+        why: str | None
         try:
             answer = await self._call("POST", "scan")
             while not answer["done"] and time.monotonic() < deadline:
@@ -563,9 +570,7 @@ class AsyncDataset(AsyncResource, AsyncSteps):
         except (Forbidden, NotFound) as error:
             why = str(error)
         await self._changed()
-        if why:
-            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
-            warnings.warn(message, FluvialWarning, stacklevel=3)
+        return why
 
     async def _call(self, method: str, part: str, **query: Any) -> Json:
         await self._flush_own_writes()

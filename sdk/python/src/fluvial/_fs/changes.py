@@ -22,7 +22,7 @@ log = logging.getLogger("fluvial")
 _changes: dict[str, Changes] = {}
 
 
-def _and_parents(path: str) -> Iterator[str]:
+def and_parents(path: str) -> Iterator[str]:
     yield path
     while path:
         yield (path := posixpath.dirname(path))
@@ -43,7 +43,7 @@ def record(uid: str, hub: Transport, api: str, number: int, path: str, *, subtre
     changes.hub, changes.last = hub, max(changes.last, number)
     if subtree:
         changes.at[path] = changes.last
-    changes.below.update(dict.fromkeys(_and_parents(path), changes.last))
+    changes.below.update(dict.fromkeys(and_parents(path), changes.last))
     at_exit(_flush_at_exit)
 
 
@@ -53,7 +53,7 @@ def affect(uid: str, path: str, scanned: int) -> bool:
         return False
     if scanned < changes.scanned:
         return True  # The paths of the changes in between may have been forgotten already.
-    return changes.below.get(path, 0) > scanned or any(changes.at.get(one, 0) > scanned for one in _and_parents(path))
+    return changes.below.get(path, 0) > scanned or any(changes.at.get(one, 0) > scanned for one in and_parents(path))
 
 
 def forget(uid: str, scanned: int) -> None:

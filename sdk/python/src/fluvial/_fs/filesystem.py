@@ -7,7 +7,7 @@ import os
 import posixpath
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
@@ -20,11 +20,11 @@ from typing import IO, Any
 import fsspec
 from fsspec.callbacks import DEFAULT_CALLBACK
 
-from .._config import Options
+from .._config import Config, Options
 from .._kinds import DATASET
-from .._util import Json, StrPath, compact
+from .._util import Json, StrPath, T, compact
 from .._versions import split_reference
-from . import real_files, transactions
+from . import accesses, real_files, transactions
 from .file import MAX_READAHEAD, BlockFile
 from .latest import Latest
 from .options import version_in
@@ -34,6 +34,8 @@ from .view import MISSING, HostMount, Mounted, Version, as_os_errors, os_error
 from .writing import AppendedFile, MountWriter, StagedFile, StagedText
 
 PARALLEL_READS = 16
+
+Readable = Mounted | HostMount | Version | Source
 
 
 class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
@@ -101,6 +103,11 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         return parts
 
     def _locate(self, path: str, options: Json | None = None) -> tuple[View, str]:
+        namespace, named, inner = self._parse(path, options)
+        return self._session.view(namespace, named), inner
+
+    def _parse(self, path: str, options: Json | None) -> tuple[str, str, str]:
+        """The namespace, the dataset as `NAME` or `NAME@REF`, and the path in it."""
         if len(parts := self._split(path)) < 2:
             raise OSError(errno.EISDIR, "a file's URL is fluvial://NAMESPACE/DATASET/PATH", path)
         if version := (options and version_in(options)) or self._version:
@@ -108,7 +115,28 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             if named not in (None, version):
                 raise ValueError(f"{path} names version {named}, but the options name {version}: leave out one")
             parts[1] = f"{name}@{version}"
-        return self._session.view(parts[0], parts[1]), "/".join(parts[2:])
+        return parts[0], parts[1], "/".join(parts[2:])
+
+    def _read(self, path: str, options: Json | None, call: Callable[[Readable, str], T]) -> T:
+        """Reads from the view that has the newest state of a path, and tells the runs that are being recorded."""
+        namespace, named, inner = self._parse(path, options)
+        view = self._session.view(namespace, named)
+        used: Readable
+        if isinstance(view, Latest):
+            used, result = view.apply(inner, lambda one: (one, call(one, inner)))
+        else:
+            used, result = view, call(view, inner)
+        if accesses.logs:
+            name, ref = split_reference(named)
+            if logs := accesses.readers(self._fleet_of(view), namespace, name, inner):
+                access = accesses.Access("read", namespace, name, _root_of(view, used) or ref)
+                for log in logs:
+                    log.add(access)
+        return result
+
+    def _fleet_of(self, view: View) -> Config | None:
+        """`None` for a volume, which is used without credentials."""
+        return None if isinstance(view, Mounted) else self._session.hub.config
 
     def invalidate_cache(self, path: str | None = None) -> None:
         """Looks for new versions and mounts now, instead of within five seconds."""
@@ -185,8 +213,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
 
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
         """A file's contents, or the slice `[start:end]` of them."""
-        view, inner = self._locate(path, kwargs)
-        return view.read(inner, start, end)
+        return self._read(path, kwargs, lambda view, inner: view.read(inner, start, end))
 
     def cat_ranges(
         self, paths: list[str], starts: Any, ends: Any, max_gap: None = None, on_error: str = "return", **kwargs: Any
@@ -234,8 +261,7 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
     def _open(self, path: str, mode: str = "rb", autocommit: bool = True, **kwargs: Any) -> Any:
         if mode != "rb":
             return self._create(path, mode, autocommit, kwargs)
-        view, inner = self._locate(path, kwargs)
-        file = view.open(inner)
+        file = self._read(path, kwargs, lambda view, inner: view.open(inner))
         version = version_in(kwargs) or self._version
         file.open_again = partial(_open_again, self._options, self._split(path), file.root or version)
         # This is how `blockcache::` opens a file.
@@ -250,10 +276,9 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
         The block sees one version. The path is in a mount only if that is pinned to the version. Otherwise a directory
         is a private copy in `$TMPDIR`, and so is a file, unless this machine's agent has it.
         """
-        view, inner = self._locate(path)
         with ExitStack() as stack:
 
-            def provide(view: Mounted | HostMount | Version | Source) -> Path:
+            def provide(view: Readable, inner: str) -> Path:
                 view = view.steadiest() if isinstance(view, HostMount) else view
                 if isinstance(view, Mounted) and view.is_pinned:
                     view.stat(inner)
@@ -263,17 +288,19 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
                 real_files.provide(view, inner, local, stack)
                 return local
 
-            yield view.apply(inner, provide) if isinstance(view, Latest) else provide(view)
+            yield self._read(path, None, provide)
 
     def _writer(self, path: str, options: Json | None = None) -> tuple[MountWriter | Source, str]:
-        view, inner = self._locate(path, options)
+        namespace, named, inner = self._parse(path, options)
+        view = self._session.view(namespace, named)
+        changed = partial(accesses.note_write, self._fleet_of(view), accesses.Access("mount", namespace, named))
         if isinstance(view, Mounted):
-            return MountWriter(view.directory), inner
+            return MountWriter(view.directory, changed), inner
         if not isinstance(view, Latest):
             raise OSError(errno.EROFS, "a version never changes: write to the dataset without naming one", path)
         mount = view.base.current() if isinstance(view.base, HostMount) and view.base.is_live else None
         if isinstance(mount, Mounted) and _may_write(mount.directory, inner):
-            return MountWriter(mount.directory), inner
+            return MountWriter(mount.directory, changed), inner
         return view.source, inner
 
     def _create(self, path: str, mode: str, autocommit: bool, options: Json) -> Any:
@@ -415,6 +442,15 @@ class FluvialFileSystem(fsspec.AbstractFileSystem):  # type: ignore[misc]
             return
         with self.open(path1, **kwargs) as source, self.open(path2, "wb") as target:
             shutil.copyfileobj(source, target, MAX_READAHEAD)
+
+
+def _root_of(view: View, used: Readable) -> str | None:
+    """The root hash of the version that was read from `used`, a part of `view`. A volume does not tell it."""
+    if isinstance(view, Latest):
+        return view.root_of(used)
+    if isinstance(view, HostMount):
+        return view.version.root
+    return view.root if isinstance(view, Version) else None
 
 
 def _may_write(mount: Path, path: str) -> bool:

@@ -8,7 +8,6 @@ from contextlib import suppress
 from .._util import Json, T
 from ..errors import NoSuchVersion, SourceChanged, VersionGone
 from . import changes
-from .file import LocalFile, RemoteFile
 from .source import Source
 from .view import HostMount, Version
 
@@ -58,8 +57,10 @@ class Latest:
                 self._lists_source = False
         return self.apply(path, lambda view: view.entries(path))
 
-    def open(self, path: str) -> LocalFile | RemoteFile:
-        return self.apply(path, lambda view: view.open(path))
-
-    def read(self, path: str, start: int | None, end: int | None) -> bytes:
-        return self.apply(path, lambda view: view.read(path, start, end))
+    def root_of(self, view: object) -> str:
+        """The root hash of the version that a read from `view` belongs to. Files from the source may need a scan."""
+        if isinstance(view, Source):
+            view.wait_for_scan()
+            view = self._reload()
+        version = view.version if isinstance(view, HostMount | Latest) else view
+        return (version if isinstance(version, Version) else self.version).root

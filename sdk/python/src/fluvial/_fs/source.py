@@ -16,7 +16,7 @@ import httpx2
 from .._sync.transport import Transport
 from .._util import Json, backoff
 from ..errors import AlreadyExists, ApiError, Conflict, NotFound, Unavailable
-from . import changes
+from . import accesses, changes
 from .file import RemoteFile
 from .view import Tree, as_os_errors, read_slice
 
@@ -56,6 +56,7 @@ class Source(Tree):
     def __init__(self, hub: Transport, namespace: str, name: str, uid: str) -> None:
         super().__init__(hub, namespace, name)
         self.uid, self._has_written = uid, False
+        self._write = accesses.Access("hub", namespace, name)
 
     def open(self, path: str) -> RemoteFile:
         path, entry = self._file(path)
@@ -110,6 +111,13 @@ class Source(Tree):
         self._has_written = True
         for path in paths:
             changes.record(self.uid, self._hub, self._api, answer["change"], path, subtree=subtree)
+        if subtree:
+            accesses.note_write(self._hub.config, self._write, *paths)
+
+    def wait_for_scan(self) -> None:
+        """Waits until a version has all that was written through the hub."""
+        with as_os_errors(self._url):
+            changes.wait_for_scan(self._hub, self._api, None, changes.SCAN_SECONDS)
 
     def _change(self, method: str, part: str, path: str, **query: str) -> Json:
         retries = Retries(UNKNOWN_OUTCOME)

@@ -11,6 +11,7 @@ import tempfile
 import uuid
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
 
@@ -138,7 +139,8 @@ class AppendedFile(StagedFile):
 class MountFile(StagedFile):
     """A file in a mount that has a temporary name, which scans leave out, until it is stored."""
 
-    def __init__(self, path: str, mode: str, target: Path) -> None:
+    def __init__(self, path: str, mode: str, target: Path, stored: Callable[[], None]) -> None:
+        self._stored = stored
         self._target, self._temporary = target, target.with_name(f"{TEMPORARY_PREFIX}{uuid.uuid4().hex}")
         self.name = str(target)
         super().__init__(path, mode, self._rename, autocommit=True)
@@ -180,6 +182,7 @@ class MountFile(StagedFile):
         except BaseException:
             self.discard()
             raise
+        self._stored()
 
     def discard(self) -> None:
         if os.getpid() == self._pid:
@@ -202,13 +205,15 @@ def _create(local: Path, mode: str) -> IO[Any]:
 class MountWriter:
     """Writes through a writable mount, with the same methods as `Source`."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, changed: Callable[[str], None]) -> None:
+        """`changed` is called with the path of each file that has been stored, moved or removed."""
         self._directory = directory
+        self._changed = changed
 
     def create(self, path: str, url: str, mode: str) -> MountFile:
         if (target := self._directory / path).is_dir() and not target.is_symlink():
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), url)
-        return MountFile(url, mode, target)
+        return MountFile(url, mode, target, partial(self._changed, path))
 
     def put(self, path: str, file: IO[bytes], exclusive: bool) -> None:
         file.seek(0)
@@ -219,6 +224,7 @@ class MountWriter:
         file.seek(0)
         with _create(self._directory / path, "ab") as target:
             shutil.copyfileobj(file, target, MAX_MEMORY_BYTES)
+        self._changed(path)
 
     def is_link(self, path: str) -> bool:
         return (self._directory / path).is_symlink()
@@ -232,7 +238,10 @@ class MountWriter:
             local.rmdir()
         else:
             local.unlink()
+        self._changed(path)
 
     def rename(self, path: str, to: str) -> None:
         self.make_directory(os.path.dirname(to))
         (self._directory / path).replace(self._directory / to)
+        self._changed(path)
+        self._changed(to)

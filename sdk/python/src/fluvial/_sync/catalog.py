@@ -1,9 +1,10 @@
 # Generated from _async/catalog.py by tools/unasync.py (`just fix`). Do not edit.
-"""The client's methods that ask the catalog."""
+"""The client's methods for the catalog."""
 
 from __future__ import annotations
 
 import warnings
+from contextlib import AbstractContextManager
 from typing import Literal
 
 from .. import _kinds as kinds
@@ -14,11 +15,12 @@ from .._specs import (
 )
 from .._util import Json, callers_level
 from ..errors import FluvialError, FluvialWarning
+from .recording import Recording, recording
 from .transport import Transport
 
 
 class Catalog:
-    """The client's methods for queries, searches and exports."""
+    """The client's methods for queries, searches, lineage and exports."""
 
     _hub: Transport
     namespace: str
@@ -65,6 +67,19 @@ class Catalog:
         for warning in answer.get("warnings", []):
             warnings.warn(warning, FluvialWarning, stacklevel=callers_level())
         return {"datasets": answer.get("datasets", []), "files": answer.get("files", [])}
+
+    def record(self, name: str) -> AbstractContextManager[Recording]:
+        """A `with` block that is recorded in the lineage as the job `name`, with the versions that it read and wrote.
+
+        It notes the files that this process and its forked children read and write through the SDK or `fluvial://`
+        URLs, in any thread. At its end it waits until the writes are in a version. An exception marks the job as
+        failed. A block that writes nothing is not recorded.
+
+        Raises:
+            Forbidden: The user may not change one of the outputs.
+
+        """
+        return recording(self._hub, self.namespace, name)
 
     def export_catalog(self, to: str | Named, *, name: str | None = None, all_versions: bool = False) -> Json:
         """Writes every table as Parquet to `_catalog/NAME` in a storage. Returns its `uri` and `tables`."""

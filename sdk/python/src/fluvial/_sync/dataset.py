@@ -546,10 +546,17 @@ class Dataset(Resource, Steps):
 
     def _scan_now(self) -> None:
         """Scans the sources so that the current version matches them. Warns if the last scan must be used instead."""
+        if why := self._scan():
+            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
+            warnings.warn(message, FluvialWarning, stacklevel=3)
+
+    def _scan(self) -> str | None:
+        """Scans the sources, or returns why it cannot."""
         self._flush_own_writes()
         if self.pinned:
-            return
+            return None
         deadline = time.monotonic() + SCAN_SECONDS
+        why: str | None
         try:
             answer = self._call("POST", "scan")
             while not answer["done"] and time.monotonic() < deadline:
@@ -558,9 +565,7 @@ class Dataset(Resource, Steps):
         except (Forbidden, NotFound) as error:
             why = str(error)
         self._changed()
-        if why:
-            message = f"this is {self.name!r} as of its last scan, and its sources may have changed since: {why}"
-            warnings.warn(message, FluvialWarning, stacklevel=3)
+        return why
 
     def _call(self, method: str, part: str, **query: Any) -> Json:
         self._flush_own_writes()
