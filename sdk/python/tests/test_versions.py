@@ -3,6 +3,7 @@
 import errno
 import pickle
 from datetime import date, datetime, timedelta, timezone
+from functools import partial
 
 import fsspec
 import pandas as pd
@@ -116,6 +117,23 @@ def test_caches_have_true_figures(dataset, old):
     assert old.caches()["b"]["cachedBytes"] == 5
     old.place("b").wait(timeout=90)
     assert old.caches()["b"]["cachedFraction"] == 1
+
+
+@pytest.mark.filterwarnings("ignore::fluvial.FluvialWarning")
+@pytest.mark.parametrize("moves", [False, True])
+def test_the_tag_of_a_last_copy_goes_only_with_consent(client, dataset, source, moves):
+    dataset.tag("v1")
+    placement = client.create_placement("keep", datasets="numbers@v1", clusters="a").wait(timeout=90)
+    (source / "readme").write_text("changed")
+    dataset.rescan()
+    placement.delete()
+    until(lambda: dataset.refresh().status["versions"][0].get("onlyCached"))
+    until(lambda: not dataset.refresh().status.get("placedVersions"))
+    remove = partial(dataset.tag, "v1", 2, force=True) if moves else partial(dataset.untag, "v1")
+    with pytest.raises(fluvial.ApiError, match="allow_loss=True"):
+        remove()
+    remove(allow_loss=True)
+    assert [one.number for one in dataset.versions() if one.tags] == ([2] if moves else [])
 
 
 def test_copies_and_backups_are_of_the_version(client, old, tmp_path):

@@ -319,22 +319,27 @@ class Dataset(Resource, Steps):
         self._changed()
         return [version["number"] for version in erased["versions"]]
 
-    def tag(self, name: str, version: Ref | None = None, *, force: bool = False) -> Version:
+    def tag(self, name: str, version: Ref | None = None, *, force: bool = False, allow_loss: bool = False) -> Version:
         """Tags a version, so that its files are kept. By default, the sources are scanned and tagged as they are now.
 
-        It warns if no storage can keep the files. With `force`, an existing tag of that name is moved.
+        It warns if no storage can keep the files. With `force`, an existing tag of that name is moved. If it
+        alone keeps the last copy of its version in a cache, that needs `allow_loss` too.
         """
         if version is None:
             self._scan_now()
-        answer = self._call("PUT", "tags", tag=name, version=self._ref(version), force=force)
+        consent = {"force": force, "allowLoss": allow_loss or None}
+        answer = self._call("PUT", "tags", tag=name, version=self._ref(version), **consent)
         if warning := answer.get("warning"):
             warnings.warn(warning, FluvialWarning, stacklevel=2)
         self._changed()
         return Version._parse(answer)
 
-    def untag(self, name: str) -> Self:
-        """Removes a tag. Files that were kept only for the tagged version may then be deleted."""
-        self._call("DELETE", "tags", tag=name)
+    def untag(self, name: str, *, allow_loss: bool = False) -> Self:
+        """Removes a tag. Files that were kept only for the tagged version may then be deleted.
+
+        A tag that alone keeps the last copy of its version in a cache is removed only with `allow_loss`.
+        """
+        self._call("DELETE", "tags", tag=name, allowLoss=allow_loss or None)
         return self._changed()
 
     def rollback(self, version: Ref | None = None) -> Self:
