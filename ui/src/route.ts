@@ -14,6 +14,8 @@ function read() {
   const [path = '', ...query] = location.hash.replace(/^#\/?/, '').split('?');
   // Segments end up in the paths of requests, so only the characters of names pass.
   const segments = path.split('/').filter((segment) => /^\w[\w.-]*$/.test(segment));
+  // The earlier address of this section.
+  if (segments[0] === 'copies') segments[0] = 'protection';
   return {
     segments,
     query: Object.fromEntries(new URLSearchParams(query.join('?'))) as Partial<Record<string, string>>,

@@ -5,7 +5,7 @@ import { useRights } from './hub/rights.ts';
 const SECTIONS = [
   ['overview', 'Overview'],
   ['datasets', 'Datasets'],
-  ['copies', 'Copies'],
+  ['protection', 'Protection'],
   ['storages', 'Storages', 'storages'],
   ['clusters', 'Clusters', 'clusters'],
   ['operations', 'Operations'],

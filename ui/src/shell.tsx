@@ -13,12 +13,12 @@ import { Audit } from './screens/audit.tsx';
 import { ClusterScreen } from './screens/cluster.tsx';
 import { Clusters } from './screens/clusters.tsx';
 import { Console } from './screens/console.tsx';
-import { FleetCopies } from './screens/copies.tsx';
 import { DatasetScreen } from './screens/dataset.tsx';
 import { Datasets } from './screens/datasets.tsx';
 import { OperationScreen } from './screens/operation.tsx';
 import { Operations } from './screens/operations.tsx';
 import { Overview } from './screens/overview.tsx';
+import { Protection } from './screens/protection.tsx';
 import { Storages, StorageScreen } from './screens/storages.tsx';
 import { useSections } from './sections.ts';
 
@@ -40,8 +40,8 @@ function Screen({ segments: [section = 'overview', first, second, third] }: { se
       return <Overview />;
     case 'datasets':
       return first && second ? <DatasetScreen namespace={first} name={second} tab={third} /> : <Datasets />;
-    case 'copies':
-      return <FleetCopies />;
+    case 'protection':
+      return <Protection />;
     case 'storages':
       return first ? <StorageScreen name={first} /> : <Storages />;
     case 'clusters':

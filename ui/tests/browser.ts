@@ -3,17 +3,11 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 import type Axe from 'axe-core';
-import type { BrowserContextOptions, Locator, Page, Route } from 'playwright-core';
-import { DEADLINE, startBrowser, startFleet, startUi, visit } from './fleet.ts';
+import type { BrowserContextOptions, Locator, Page } from 'playwright-core';
+import { chooseBundle, DEADLINE, startBrowser, startFleet, startUi, visit } from './fleet.ts';
 
 const browser = await startBrowser();
 after(() => browser.close());
-
-/** Answers with the hub's headers and the file in dist/. */
-async function fromDisk(route: Route) {
-  const name = new URL(route.request().url()).pathname.replace('/ui/', '');
-  await route.fulfill({ response: await route.fetch(), body: readFileSync(`dist/${name}`) });
-}
 
 type Run = (page: Page) => Promise<void>;
 const LIMIT = { timeout: 4 * DEADLINE };
@@ -21,7 +15,7 @@ const LIMIT = { timeout: 4 * DEADLINE };
 async function newProfile(options?: BrowserContextOptions): Promise<Page> {
   const context = await browser.newContext({ reducedMotion: 'reduce', ...options });
   context.setDefaultTimeout(DEADLINE);
-  if (process.env.BUNDLE_FROM_DISK) await context.route(/\/ui\/\w+\.(js|css)$/, fromDisk);
+  await chooseBundle(context);
   return context.newPage();
 }
 
@@ -94,6 +88,11 @@ export async function openFleet(contents: 'sample' | 'empty') {
 
 export const link = (scope: Page | Locator, name: string) => scope.getByRole('link', { name, exact: true });
 export const button = (scope: Page | Locator, name: string) => scope.getByRole('button', { name, exact: true });
+/** Presses a button of a dataset's menu of rare actions. */
+export async function chooseMore(page: Page, name: string) {
+  await button(page, 'More').click();
+  await button(page.locator('.menu'), name).click();
+}
 export const panel = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
 export const table = (page: Page, name: string) => page.getByRole('table', { name, exact: true });
 /** Waits until the element has the text. */

@@ -1,12 +1,12 @@
 // Starts what the tests and the pictures need: a fleet, `fluvial ui`, and Chromium.
 import { execFile, spawn } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
-import { chromium, type Page } from 'playwright-core';
+import { type BrowserContext, chromium, type Page } from 'playwright-core';
 
 const PROGRAM = process.env.FLUVIAL_BIN ?? 'fluvial';
 /** Generous, because other tests keep the machine busy. */
@@ -115,6 +115,15 @@ export function startBrowser() {
   if (!executablePath)
     throw new Error('chromium-headless-shell is not on PATH: run tests/bed/install chromium, or set CHROMIUM');
   return chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic', '--font-render-hinting=none'] });
+}
+
+/** With BUNDLE_FROM_DISK set, the browser gets the files in dist/, with the hub's headers. */
+export async function chooseBundle(context: BrowserContext) {
+  if (!process.env.BUNDLE_FROM_DISK) return;
+  await context.route(/\/ui\/\w+\.(js|css)$/, async (route) => {
+    const name = new URL(route.request().url()).pathname.replace('/ui/', '');
+    await route.fulfill({ response: await route.fetch(), body: readFileSync(`dist/${name}`) });
+  });
 }
 
 /** Waits until the page shows every answer that it has asked for. */

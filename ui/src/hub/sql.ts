@@ -1,4 +1,5 @@
 // Catalog queries. Lists are filtered, sorted, summed and paged by the hub, so the page holds one screenful of rows.
+import { takingTurns } from '../turns.ts';
 import { request } from './api.ts';
 import { FLEET } from './kinds.ts';
 import { NORMAL, useLive } from './live.ts';
@@ -33,26 +34,20 @@ export const contains = (columns: string[], words: string) =>
 export const LABELS = `replace(labels, '":"', '=')`;
 export const where = (...conditions: (string | false | undefined)[]) =>
   conditions.some(Boolean) ? ` where ${conditions.filter(Boolean).join(' and ')}` : '';
+/** The condition that a row of `sources` is on a cluster's own disks, and so is where that cluster is. */
+export const IS_LOCAL = `scheme in ('file', 'local', 'pvc')`;
 export const ofDataset = (namespace: string, name: string) =>
   `namespace = ${text(namespace)} and dataset = ${text(name)}`;
 
 /** A hub runs three queries at a time, for all its users. */
-let freeSlots = 2;
-const waiting: (() => void)[] = [];
+const inTurn = takingTurns(2);
 
 /** Reads the hub's own replica, which works without a majority too. */
-async function send(path: string, sql: string, signal: AbortSignal, format: string): Promise<Response> {
-  if (freeSlots > 0) freeSlots--;
-  else await new Promise<void>((turn) => waiting.push(turn));
-  try {
+const send = (path: string, sql: string, signal: AbortSignal, format: string) =>
+  inTurn(() => {
     signal.throwIfAborted();
-    return await request(path, { method: 'POST', body: { sql, format, consistency: 'stale' }, signal });
-  } finally {
-    const next = waiting.shift();
-    if (next) next();
-    else freeSlots++;
-  }
-}
+    return request(path, { method: 'POST', body: { sql, format, consistency: 'stale' }, signal });
+  });
 
 /** The page's own statements rely on SQLite's rules: LIKE ignores case, and NULL is the smallest value. */
 export const withSqliteRules = (sql: string) => `/* sqlite */ ${sql}`;

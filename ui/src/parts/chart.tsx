@@ -1,8 +1,11 @@
 // One series as columns or as a line.
+import { useSize } from './size.ts';
 
 export type Point = [label: string, value: number];
 
 const MAX_LABELS = 12;
+/** The width of a label's average letter, and the space between two labels, in pixels. */
+const [LETTER, SPACE] = [6.5, 10];
 
 export function Chart({
   label,
@@ -21,6 +24,8 @@ export function Chart({
   /** The vertical position of a value, in percent from the top. */
   const y = (value: number) => (100 * (high - value)) / (high - low);
   const stride = points.length > MAX_LABELS ? Math.ceil(points.length / 5) : 1;
+  const [labels, { width }] = useSize();
+  const isCrowded = points.some(([name]) => name.length * LETTER + SPACE > width / points.length);
   return (
     <div class="chart" role="img" aria-label={`${label}: ${points.length} values up to ${format(Math.max(...values))}`}>
       <div class="axis">
@@ -42,10 +47,14 @@ export function Chart({
           </svg>
         )}
       </div>
-      <div class={stride > 1 ? 'labels sparse' : 'labels'}>
+      <div ref={labels} class={stride > 1 ? 'labels sparse' : isCrowded ? 'labels slanted' : 'labels'}>
         {points.map(
           ([name], at) =>
-            at % stride === 0 && <span style={{ flexGrow: Math.min(stride, points.length - at) }}>{name}</span>,
+            at % stride === 0 && (
+              <span style={{ flexGrow: Math.min(stride, points.length - at) }}>
+                <span>{name}</span>
+              </span>
+            ),
         )}
       </div>
     </div>

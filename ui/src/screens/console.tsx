@@ -129,6 +129,26 @@ function Answer({ sql }: { sql: string }) {
   );
 }
 
+const SUBJECTS = Object.entries({
+  Datasets: 'datasets sources versions lineage',
+  Contents: 'files directories file_changes tables columns',
+  Use: 'usage readers mounts',
+  Copies: 'copies homes copy_rules copy_accounts copy_entries syncs storages',
+  Caches: 'placements cache_locations cache_nodes engines',
+  Fleet: 'clusters links outside_grants hub_snapshots',
+  Activity: 'operations events audit',
+});
+
+/** The tables by subject and name. Those that this page does not know come last. */
+function bySubject(tables: Schema['tables']) {
+  const groups = Map.groupBy(
+    tables.toSorted((a, b) => a.name.localeCompare(b.name)),
+    ({ name }) => SUBJECTS.find(([, names]) => names.split(' ').includes(name))?.[0] ?? 'Other',
+  );
+  const subjects = [...SUBJECTS.map(([subject]) => subject), 'Other'];
+  return [...groups].sort(([a], [b]) => subjects.indexOf(a) - subjects.indexOf(b));
+}
+
 function Tables() {
   const live = useObject<Schema>(`${FLEET}/query/schema`, ONCE);
   return (
@@ -136,22 +156,27 @@ function Tables() {
       <Loaded live={live}>
         {({ tables }) => (
           <div class="schema">
-            {tables.map(({ name, description, columns }) => (
-              <details key={name} name="table">
-                <summary>{name}</summary>
-                <p class="dim">
-                  {description.replaceAll('`', '')}{' '}
-                  <a href={href(['sql'], { sql: `select * from ${name} limit 100` })}>Show rows</a>
-                </p>
-                <dl>
-                  {columns.map((column) => (
-                    <div class="line" title={column.description}>
-                      <dt>{column.name}</dt>
-                      <dd class="dim">{column.type}</dd>
-                    </div>
-                  ))}
-                </dl>
-              </details>
+            {bySubject(tables).map(([subject, group]) => (
+              <div key={subject}>
+                <h3>{subject}</h3>
+                {group.map(({ name, description, columns }) => (
+                  <details key={name} name="table">
+                    <summary>{name}</summary>
+                    <p class="dim">
+                      {description.replaceAll('`', '')}{' '}
+                      <a href={href(['sql'], { sql: `select * from ${name} limit 100` })}>Show rows</a>
+                    </p>
+                    <dl>
+                      {columns.map((column) => (
+                        <div class="line" title={column.description}>
+                          <dt>{column.name}</dt>
+                          <dd class="dim">{column.type}</dd>
+                        </div>
+                      ))}
+                    </dl>
+                  </details>
+                ))}
+              </div>
             ))}
           </div>
         )}

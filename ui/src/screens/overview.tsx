@@ -1,10 +1,10 @@
-// The first screen: what is wrong, what moves, and where the data is.
+// The first screen: what is wrong, what moves, where the data is, and what has changed.
 import { amount, bytes, count, plural, rate } from '../format.ts';
 import { FLEET, FLEET_GROUP } from '../hub/kinds.ts';
 import { SLOW, useObject } from '../hub/live.ts';
 import { useRight } from '../hub/rights.ts';
 import { useSql } from '../hub/sql.ts';
-import { Header, Loaded, Meter, Name, Notice, Panel } from '../parts/basics.tsx';
+import { Header, Loaded, Meter, Name, Notice, Panel, Time } from '../parts/basics.tsx';
 import { Table } from '../parts/table.tsx';
 import { datasetHref, href } from '../route.ts';
 import { Attention } from './overview/attention.tsx';
@@ -70,7 +70,7 @@ function Figures({ seesClusters }: { seesClusters: boolean }) {
           title="Copies"
           value={bytes(fleet?.copied)}
           detail={fleet?.monthly != null && `cost ${amount(fleet.monthly)} a month`}
-          to="#/copies"
+          to="#/protection"
         />
         {seesClusters && (
           <Figure
@@ -88,6 +88,40 @@ function Figures({ seesClusters }: { seesClusters: boolean }) {
         />
       </div>
     </>
+  );
+}
+
+function RecentlyChanged() {
+  const live = useSql<{ namespace: string; name: string; version: number; changed_at: string }>(
+    'select namespace, name, version, changed_at from datasets where changed_at is not null order by changed_at desc limit 6',
+  );
+  return (
+    <Panel
+      title="Recently changed"
+      aside={<a href={href(['datasets'], { sort: '-changed_at' })}>All by last change</a>}
+    >
+      <Loaded live={live}>
+        {(rows) => (
+          <Table
+            label="Recently changed"
+            rows={rows}
+            empty="No data yet."
+            columns={[
+              {
+                title: 'Dataset',
+                class: 'fill prose',
+                cell: (row) => <Name {...row} href={datasetHref(row.namespace, row.name)} />,
+              },
+              {
+                title: 'Version',
+                cell: (row) => <a href={datasetHref(row.namespace, row.name, 'versions')}>Version {row.version}</a>,
+              },
+              { title: 'Changed', cell: (row) => <Time value={row.changed_at} /> },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Panel>
   );
 }
 
@@ -147,7 +181,10 @@ export function Overview() {
         <Moving active={active} />
       </div>
       {seesClusters && <DataMap active={active.data ?? []} />}
-      <Largest />
+      <div class="columns">
+        <RecentlyChanged />
+        <Largest />
+      </div>
     </>
   );
 }

@@ -3,7 +3,7 @@ import { CacheDialog, placementName } from '../../actions/cache.tsx';
 import { Delete } from '../../actions/delete.tsx';
 import { amount, bytes, count, place } from '../../format.ts';
 import type { Dataset } from '../../hub/kinds.ts';
-import { ofDataset, text } from '../../hub/sql.ts';
+import { IS_LOCAL, ofDataset, text } from '../../hub/sql.ts';
 import { Badge, Panel, Time } from '../../parts/basics.tsx';
 import { Action } from '../../parts/controls.tsx';
 import { SqlTable } from '../../parts/table.tsx';
@@ -48,8 +48,9 @@ export function Copies({ dataset: { metadata, status } }: { dataset: Dataset }) 
           label="Sources and copies"
           select={`select c.*, coalesce(c.storage, c.repository, c.cluster) as holder, c.kind = 'source' as is_source,
             coalesce(s.cloud, o.cloud, k.cloud) as cloud, coalesce(s.region, o.region, k.region) as region
-            from copies c left join storages s on s.name = c.storage left join clusters k on k.name = c.cluster
-            left join (select distinct uri, cloud, region from sources where ${mine}) o on c.kind = 'source' and o.uri = c.uri
+            from copies c left join storages s on s.name = c.storage
+            left join (select distinct uri, cloud, region, ${IS_LOCAL} as is_local from sources where ${mine}) o on c.kind = 'source' and o.uri = c.uri
+            left join clusters k on k.name = c.cluster and o.is_local is not 0
             where c.namespace = ${text(namespace)} and c.dataset = ${text(name)}`}
           order="-is_source"
           ties="c.current desc, c.verified_at desc"

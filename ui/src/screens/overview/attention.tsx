@@ -40,13 +40,13 @@ const CHECKS: [sql: string, all?: string][] = [
   [`select 'Storage', '', name, state, problem, unreachable_since from storages where state != 'Ready'`, '#/storages'],
   [
     `select 'Dataset', namespace, name, iif(places, 'At risk', 'Unavailable'), risk, null from datasets where at_risk = 1`,
-    '#/copies',
+    '#/protection',
   ],
   [
     `select 'Copy', namespace, dataset, state, 'Its copy in ' || storage || iif(state = 'Damaged', ' needs a repair.', ' is gone.'),
     iif(state = 'Damaged', verified_at, null) from homes where state in ('Damaged', 'Missing')`,
   ],
-  [`select 'Rule', namespace, name, 'Not met', message, null from copy_rules where ${IS_UNMET}`, '#/copies'],
+  [`select 'Rule', namespace, name, 'Not met', message, null from copy_rules where ${IS_UNMET}`, '#/protection'],
   [
     `select distinct 'Copy', namespace, dataset, 'Stalled', 'It cannot leave ' || storage || ': ' || drain_problem, null
     from homes join (select namespace, name as dataset, drain_problem from datasets where drain_stalled) using (namespace, dataset)
@@ -107,7 +107,7 @@ async function find(signal: AbortSignal) {
 function hrefOf({ kind, namespace, name, state }: Finding): string {
   if (kind === 'Cluster') return clusterHref(name);
   if (kind === 'Storage') return storageHref(name);
-  if (kind === 'Rule') return '#/copies';
+  if (kind === 'Rule') return '#/protection';
   if (kind === 'Dataset') return datasetHref(namespace, name, state === 'Pending' ? undefined : 'copies');
   if (kind in MODE_NAMES) return operationHref('DataMigrate', namespace, name);
   return kind.startsWith('Data') ? operationHref(kind, namespace, name) : datasetHref(namespace, name, 'copies');

@@ -2,7 +2,7 @@
 import { bytes, count, plural, rate } from '../../format.ts';
 import type { DatasetName, Operation, Site } from '../../hub/kinds.ts';
 import { useLive } from '../../hub/live.ts';
-import { ask, text, useSql, where } from '../../hub/sql.ts';
+import { ask, IS_LOCAL, text, useSql, where } from '../../hub/sql.ts';
 import { Empty, Loaded, Panel, Problem } from '../../parts/basics.tsx';
 import { href } from '../../route.ts';
 import { endsOf } from './moving.tsx';
@@ -16,15 +16,17 @@ const PLACE = `coalesce(cloud, '') as cloud, coalesce(region, '') as region`;
 const OF_FLEET = `select ${PLACE}, count(*) as clusters, sum(state in ('Suspect', 'Unreachable')) as unwell, total(used_bytes) as caches, 0 as copies
   from clusters group by 1, 2
   union all select ${PLACE}, 0, 0, 0, total(used_bytes) from storages group by 1, 2`;
-/** A dataset counts where its first source is or, if that is not known, where the cluster that scans it is. */
-const ofSources = (
-  range: string,
-) => `select coalesce(s.cloud, c.cloud, '') as cloud, coalesce(iif(s.cloud is null, c.region, s.region), '') as region,
-  sum(datasets) as datasets, sum(size) as sources
-  from (select cloud, region, cluster, count(*) as datasets, total(total_bytes) as size from (
-    select s.cloud, s.region, s.cluster, d.total_bytes from sources s join datasets d on d.namespace = s.namespace and d.name = s.dataset
-    ${range} group by s.namespace, s.dataset) group by 1, 2, 3) s
-  left join clusters c on c.name = s.cluster group by 1, 2`;
+/** Stands for the cloud of a server whose place is not known. No label can have this value. */
+const UNKNOWN = '?';
+const UNKNOWN_SOURCES = `select namespace, dataset, uri from sources where cloud is null and not ${IS_LOCAL} limit 1000`;
+/** A dataset counts where its first source is. A folder is where the cluster that scans it is, but a bucket may be anywhere. */
+const ofSources = (range: string) => `select coalesce(s.cloud, iif(s.is_local, c.cloud, '${UNKNOWN}'), '') as cloud,
+  coalesce(iif(s.cloud is null, c.region, s.region), '') as region, sum(datasets) as datasets, sum(size) as sources
+  from (select cloud, region, cluster, is_local, count(*) as datasets, total(total_bytes) as size from (
+    select s.cloud, s.region, s.cluster, ${IS_LOCAL} as is_local, d.total_bytes
+    from sources s join datasets d on d.namespace = s.namespace and d.name = s.dataset
+    ${range} group by s.namespace, s.dataset) group by 1, 2, 3, 4) s
+  left join clusters c on c.name = s.cluster and s.is_local group by 1, 2`;
 
 /** Datasets for each query. A million at once would exceed the hub's time limit. */
 const BATCH = 50_000;
@@ -61,14 +63,19 @@ function Tile({ region, scale, active }: { region: Region; scale: number; active
       .filter((it) => it.status?.phase === 'Executing' && isHere(endsOf(it)?.[end]))
       .reduce((sum, it) => sum + (it.status?.progress?.bytesPerSecond ?? 0), 0);
   const [leaving, arriving] = [speed('from'), speed('to')];
+  const isUnknown = region.cloud === UNKNOWN;
   const layers = LAYERS.filter((layer) => region[layer] > 0);
   return (
     <a
       class={region.unwell ? 'tile unwell' : 'tile'}
-      href={href(['clusters'], { cloud: region.cloud, region: region.region })}
+      href={
+        isUnknown
+          ? href(['sql'], { sql: UNKNOWN_SOURCES })
+          : href(['clusters'], { cloud: region.cloud, region: region.region })
+      }
     >
       <span class="line">
-        <strong>{region.region || 'no region'}</strong>
+        <strong>{isUnknown ? 'unknown' : region.region || 'no region'}</strong>
         <span>{bytes(sizeOf(region))}</span>
       </span>
       <span
@@ -136,7 +143,7 @@ export function DataMap({ active }: { active: Operation[] }) {
               {clouds.slice(0, MAX_CLOUDS).map(([cloud, ofCloud]) => (
                 <div key={cloud} class="cloud">
                   <h3 class="line">
-                    {cloud || 'No cloud label'}
+                    {cloud === UNKNOWN ? 'Unknown location' : cloud || 'No cloud label'}
                     <span>{bytes(totalOf(ofCloud))}</span>
                   </h3>
                   {ofCloud.slice(0, MAX_REGIONS).map((region) => (

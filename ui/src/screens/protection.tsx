@@ -47,10 +47,10 @@ interface AtRisk {
 
 type UnusableCopy = Record<'namespace' | 'name' | 'storage' | 'state', string>;
 
-export function FleetCopies() {
+export function Protection() {
   return (
     <>
-      <Header title="Copies" />
+      <Header title="Protection" />
       <LastGood />
       <Panel title="Datasets at risk">
         <SqlTable<AtRisk>
