@@ -6,7 +6,7 @@ import { compare, hunks, MAX_EDITS } from '../src/diff.ts';
 import { ago, briefly, bytes, csvField, duration, plural, withControls, withoutRepeats } from '../src/format.ts';
 import { refusalIn } from '../src/hub/old-messages.ts';
 import { appliedChanges, causeLines, changesText, writtenText } from '../src/outcome.ts';
-import { firstRows } from '../src/parquet.ts';
+import { firstRows } from '../src/formats/parquet.ts';
 
 test('saved CSV has no formulas', () => {
   assert.deepEqual(['=SUM("a")', ' @x', '-1.5', 'a=b'].map(csvField), [`"'=SUM(""a"")"`, `"' @x"`, '"-1.5"', '"a=b"']);

@@ -5,7 +5,7 @@ import { build } from 'esbuild';
 /** The files of the page by name. `hub/src/web.rs` embeds them by these names. */
 export async function bundle(): Promise<Map<string, Buffer>> {
   const { outputFiles } = await build({
-    entryPoints: { app: 'src/main.tsx', parquet: 'src/parquet.ts' },
+    entryPoints: { app: 'src/main.tsx', parquet: 'src/formats/index.ts' },
     outdir: 'dist',
     external: ['./parquet.js', './inter.woff2'],
     bundle: true,

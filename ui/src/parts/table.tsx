@@ -8,6 +8,8 @@ import { Empty, Loaded } from './basics.tsx';
 
 export interface Column<Row> {
   title: string;
+  /** A second line of the heading. */
+  subtitle?: string;
   cell: (row: Row, rows: Row[]) => ComponentChildren;
   /** `number` aligns right, `fill` takes the spare width, `wide` is hidden on a phone. */
   class?: string;
@@ -28,6 +30,7 @@ export function Table<Row>({
   order,
   isSelected,
   keyOf,
+  keepsHead,
 }: {
   label: string;
   rows: Row[];
@@ -37,10 +40,19 @@ export function Table<Row>({
   isSelected?: (row: Row) => boolean;
   /** Keeps a row's open dialog with that row when others are added. */
   keyOf?: (row: Row) => string | number;
+  /** Shows the headings even without rows. */
+  keepsHead?: boolean;
 }) {
-  if (rows.length === 0) return <Empty>{empty ?? 'None.'}</Empty>;
-  const heading = ({ title, sort, class: style }: Column<Row>) => {
-    if (!order || !sort) return <th class={style}>{title}</th>;
+  const none = rows.length === 0 && <Empty>{empty ?? 'None.'}</Empty>;
+  if (none && !keepsHead) return none;
+  const heading = ({ title, subtitle, sort, class: style }: Column<Row>) => {
+    if (!order || !sort)
+      return (
+        <th class={style}>
+          {title}
+          {subtitle && <small>{subtitle}</small>}
+        </th>
+      );
     const isCurrent = order.by === sort;
     const descending = isCurrent ? !order.descending : /number/.test(style ?? '') || sort.endsWith('_at');
     return (
@@ -65,6 +77,7 @@ export function Table<Row>({
           ))}
         </tbody>
       </table>
+      {none}
     </div>
   );
 }
@@ -97,6 +110,20 @@ export function Pager({
       )}
     </div>
   );
+}
+
+/** One page of the items, and the pager for the others. */
+export function usePage<Item>(items: Item[], size: number) {
+  const [chosen, turn] = useState(0);
+  // The list may have become shorter.
+  const page = Math.min(chosen, Math.max(0, Math.ceil(items.length / size) - 1));
+  const [start, end] = [page * size, Math.min(items.length, (page + 1) * size)];
+  const pager = (
+    <Pager page={page} hasMore={end < items.length} turn={turn}>
+      {items.length > size && `${count(start + 1)}–${count(end)} of ${count(items.length)}`}
+    </Pager>
+  );
+  return [items.slice(start, end), pager] as const;
 }
 
 const PAGE = 50;
@@ -160,17 +187,32 @@ const MAX_CELL = 2000;
 const shorten = (text: string) => (text.length > MAX_CELL ? `${text.slice(0, MAX_CELL)}…` : text);
 
 /** Cells as they are: the result of a query, or the rows of a file. */
-export function Grid({ label, columns, rows }: { label: string; columns: string[]; rows: Cell[][] }) {
+export function Grid({
+  label,
+  columns,
+  types,
+  rows,
+}: {
+  label: string;
+  columns: string[];
+  types?: string[];
+  rows: Cell[][];
+}) {
   const [page, setPage] = useState(0);
   const shown = rows.slice(page * GRID_PAGE, (page + 1) * GRID_PAGE);
+  const isNumeric = (at: number) =>
+    types
+      ? /^(u?int\d|float|double|decimal)/.test(types[at] ?? '')
+      : shown.length > 0 && shown.every((row) => row[at] == null || /^-?\d+(\.\d+)?$/.test(String(row[at])));
   const column = (title: string, at: number): Column<Cell[]> => ({
     title: title || `(${at + 1})`,
-    class: shown.every((row) => row[at] == null || /^-?\d+(\.\d+)?$/.test(String(row[at]))) ? 'number' : 'cell',
+    subtitle: types?.[at],
+    class: isNumeric(at) ? 'number' : 'cell',
     cell: (row) => (row[at] == null ? <span class="dim">null</span> : shorten(String(row[at]))),
   });
   return (
     <div class="grid">
-      <Table label={label} rows={shown} columns={columns.map(column)} empty="No rows." />
+      <Table label={label} rows={shown} columns={columns.map(column)} empty="No rows." keepsHead />
       <Pager page={page} hasMore={rows.length > (page + 1) * GRID_PAGE} turn={setPage} />
     </div>
   );

@@ -11,8 +11,10 @@ import { Action, Search, useSettled } from '../../parts/controls.tsx';
 import { Icon } from '../../parts/icon.tsx';
 import { Pager, SqlTable, Table } from '../../parts/table.tsx';
 import { queryString, setFilter, useRoute, withQuery } from '../../route.ts';
+import type { Entry } from './file-start.ts';
 import { useVersions, versionIn, VersionSelect } from './history.tsx';
-import { type Entry, Preview } from './preview.tsx';
+import { Preview } from './preview.tsx';
+import { hasThumbnail, Thumbnails } from './thumbnails.tsx';
 
 const PAGE = 100;
 const join = (directory: string, name: string) => (directory ? `${directory}/${name}` : name);
@@ -24,11 +26,14 @@ function Directory({ base, version, path, file }: { base: string; version?: numb
     `${base}/tree${queryString({ path, version, limit: PAGE, after: starts.at(-1) })}`,
     ONCE,
   );
+  const pictures = live.data?.items.filter(hasThumbnail).length ?? 0;
+  // Thumbnails read every picture, so they are shown only on request.
+  const isGrid = useRoute().query.view === 'grid' && pictures > 0;
+  const hrefOf = (entry: Entry) =>
+    withQuery(entry.type === 'directory' ? { path: join(path, entry.name), file: null } : { file: entry.name });
+  const urlOf = (entry: Entry) => `${base}/file${queryString({ path: join(path, entry.name), version })}`;
   const link = (entry: Entry) => (
-    <a
-      class="entry"
-      href={withQuery(entry.type === 'directory' ? { path: join(path, entry.name), file: null } : { file: entry.name })}
-    >
+    <a class="entry" href={hrefOf(entry)}>
       <Icon name={entry.type === 'directory' ? 'folder' : entry.type === 'file' ? 'file' : 'arrow'} />
       <span>
         {entry.name}
@@ -40,22 +45,37 @@ function Directory({ base, version, path, file }: { base: string; version?: numb
     <Loaded live={live}>
       {({ items, next }) => (
         <>
-          <Table
-            label="Files"
-            rows={items}
-            empty="This directory is empty."
-            isSelected={(entry) => entry.name === file}
-            columns={[
-              { title: 'Name', class: 'fill path', cell: link },
-              { title: 'Size', class: 'number', cell: (entry) => bytes(entry.size ?? entry.bytes) },
-              {
-                title: 'Modified',
-                class: 'dim wide',
-                cell: (entry) =>
-                  entry.files === undefined ? <Time value={entry.mtime} /> : plural(entry.files, 'file'),
-              },
-            ]}
-          />
+          {(isGrid || pictures > 1) && (
+            <p class="padded summary">
+              <span class="dim">
+                {plural(pictures, 'picture')}
+                {(next !== null || starts.length > 0) && ' on this page'}
+              </span>
+              <button class="small" aria-pressed={isGrid} onClick={() => setFilter({ view: isGrid ? null : 'grid' })}>
+                Thumbnails
+              </button>
+            </p>
+          )}
+          {isGrid ? (
+            <Thumbnails entries={items} selected={file} {...{ hrefOf, urlOf }} />
+          ) : (
+            <Table
+              label="Files"
+              rows={items}
+              empty="This directory is empty."
+              isSelected={(entry) => entry.name === file}
+              columns={[
+                { title: 'Name', class: 'fill path', cell: link },
+                { title: 'Size', class: 'number', cell: (entry) => bytes(entry.size ?? entry.bytes) },
+                {
+                  title: 'Modified',
+                  class: 'dim wide',
+                  cell: (entry) =>
+                    entry.files === undefined ? <Time value={entry.mtime} /> : plural(entry.files, 'file'),
+                },
+              ]}
+            />
+          )}
           <Pager
             page={starts.length}
             hasMore={next !== null && !live.outdated}
@@ -108,7 +128,7 @@ export function Files({ current, isWritable, ...dataset }: DatasetName & { curre
   const parts = path.split('/').filter(Boolean);
   const place = `${String(version)}:${path}`;
   return (
-    <div class={file ? 'browser previewing' : 'browser'}>
+    <div class={file ? `browser previewing${query.wide ? ' widened' : ''}` : 'browser'}>
       <div class="panel">
         <div class="panel-head">
           <nav class="trail" aria-label="Directory">

@@ -1,7 +1,8 @@
-// Reads the first rows of a Parquet file by ranges. A bundle of its own, loaded at the first such preview.
+// Reads the first rows of a Parquet file by ranges.
 import { gunzipSync } from 'fflate';
 import { decompress } from 'fzstd';
 import { type AsyncBuffer, type Compressors, parquetMetadataAsync, parquetReadObjects, parquetSchema } from 'hyparquet';
+import { typeOf } from './parquet-types.ts';
 import { hex, takeFormat, timestamp } from './parquet-values.ts';
 
 /** A column is read a whole row group at a time, so columns beyond this size are left out. */
@@ -41,7 +42,10 @@ function cell(value: unknown): string | null {
 
 export async function firstRows(file: AsyncBuffer, limit: number) {
   const metadata = await parquetMetadataAsync(file);
-  const formats = new Map(parquetSchema(metadata).children.map((node) => [node.element.name, takeFormat(node)]));
+  const { children } = parquetSchema(metadata);
+  // First, because `takeFormat` changes the schema.
+  const types = new Map(children.map((node) => [node.element.name, typeOf(node)]));
+  const formats = new Map(children.map((node) => [node.element.name, takeFormat(node)]));
   const all = [...formats.keys()];
   const [group] = metadata.row_groups;
   let room = MAX_BYTES;
@@ -58,6 +62,7 @@ export async function firstRows(file: AsyncBuffer, limit: number) {
     rowEnd > 0 ? await parquetReadObjects({ file, metadata, columns, rowEnd, compressors, parsers, utf8: false }) : [];
   return {
     columns,
+    types: columns.map((name) => types.get(name) ?? ''),
     rows: rows.map((row) => columns.map((name) => cell(formats.get(name)?.(row[name])))),
     totalRows: Number(metadata.num_rows),
     leftOut: all.filter((name) => !columns.includes(name)),
