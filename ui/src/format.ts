@@ -129,6 +129,10 @@ export const briefly = (message?: string | null, storage?: string | null) =>
 export const inWords = (reason?: string) =>
   reason?.replace(/(?<=[a-z])[A-Z](?=[a-z])/g, (initial) => ` ${initial.toLowerCase()}`);
 
+/** A message of the hub as a sentence. */
+export const sentence = (message?: string | null) =>
+  message?.replace(/^[a-z](?=[a-z]*[ ,])/, (initial) => initial.toUpperCase()).replace(/[^.!?]$/, '$&.') ?? '';
+
 export const messageOf = (error: unknown) => (error instanceof Error ? error.message : String(error));
 
 /** A quoted field of CSV, with an apostrophe before what a spreadsheet would take for a formula. */

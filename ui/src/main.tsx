@@ -4,6 +4,7 @@ import './styles/parts.css';
 import './styles/dialogs.css';
 import './styles/screens.css';
 import './styles/markdown.css';
+import './styles/about.css';
 import { render } from 'preact';
 import { forgetAnswers } from './hub/live.ts';
 import { restore, session } from './hub/session.ts';

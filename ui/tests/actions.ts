@@ -1,7 +1,7 @@
 // Each action changes the real fleet, and the controls follow the user's rights.
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
-import { assertAccessible, browserTest, button, link, panel, shows, stateIs, table } from './browser.ts';
+import { assertAccessible, browserTest, button, chooseMore, link, panel, shows, stateIs, table } from './browser.ts';
 import { fleet, pageTest } from './context.ts';
 import { fluvial, query, startUi, until, visit } from './fleet.ts';
 
@@ -25,12 +25,21 @@ browserTest('a viewer of one namespace sees its data and can change nothing', as
     await shows(page.locator('.figure'), /Copies[\d.]+ .iB/);
     for (const hidden of [link(page, 'Clusters'), link(page, 'Storages'), page.getByText('Clusters ready')])
       await hidden.waitFor({ state: 'detached' });
-    for (const address of ['overview', 'copies', 'datasets', 'datasets/default/trips/copies', 'operations']) {
+    for (const address of [
+      'overview',
+      'protection',
+      'datasets',
+      'datasets?q=trips',
+      'datasets/default/trips',
+      'datasets/default/trips/copies',
+      'operations',
+    ]) {
       await visit(page, address);
       assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], address);
     }
     const refused: [string, string[]][] = [
       ['datasets', ['New dataset']],
+      ['datasets/default/trips', ['Edit']],
       ['storages', ['New Storage']],
       ['clusters', ['Add a cluster']],
       ['operations/default/genomes-to-lab/DataMigrate', ['Resume', 'Cancel']],
@@ -41,9 +50,13 @@ browserTest('a viewer of one namespace sees its data and can change nothing', as
     ];
     for (const [address, names] of refused) {
       await visit(page, address);
+      if (names.includes('Rescan')) await button(page, 'More').click();
       for (const name of names) await button(page, name).and(page.locator('[title^="You may not"]:disabled')).waitFor();
     }
     await shows(panel(page, 'README.md'), 'but not read them');
+    await link(page, 'About').click();
+    await panel(page, 'Load it in Python').waitFor();
+    assert.equal(await panel(page, 'Tables').or(panel(page, 'README.md')).count(), 0);
     assert.deepEqual(await query(`select verb, resource from audit where user = 'user/viewer'`), []);
   } finally {
     ui.stop();
@@ -88,6 +101,7 @@ pageTest('a dataset is created, synced, tagged and verified', '', async (page) =
   await dialog.getByLabel('Description').fill("Ann's notes");
   await shows(dialog, `fluvial dataset create notes --source ${source} --description 'Ann'\\''s notes'`);
   await button(dialog, 'Create').click();
+  await link(page, 'Files').click();
   await link(page, 'a.txt').click();
   const [saved] = await Promise.all([page.waitForEvent('download'), button(page, 'Download').click()]);
   assert.equal(readFileSync(await saved.path(), 'utf8'), 'first');
@@ -101,7 +115,7 @@ pageTest('a dataset is created, synced, tagged and verified', '', async (page) =
   assert.equal(readFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'utf8'), 'first');
 
   await link(page, 'notes').click();
-  await button(page, 'Tag').click();
+  await chooseMore(page, 'Tag');
   await dialog.getByRole('textbox').fill('v1');
   await shows(dialog, 'fluvial dataset tag notes@1 v1');
   await button(dialog, 'Tag').click();
@@ -109,7 +123,7 @@ pageTest('a dataset is created, synced, tagged and verified', '', async (page) =
   await dialog.waitFor({ state: 'detached' });
 
   writeFileSync(`${fleet.folder}/ireland/kept/a.txt`, 'wrong');
-  await button(page, 'Verify').click();
+  await chooseMore(page, 'Verify');
   await dialog.getByRole('checkbox').check();
   await button(dialog, 'Verify').click();
   await stateIs(page, 'Complete');
@@ -188,7 +202,7 @@ pageTest('credentials go into a Secret of the dataset, and not into the command'
   await shows(dialog, '--secret-option secret_access_key=env:SECRET_ACCESS_KEY');
   await button(dialog, 'Create').click();
   await shows(page.getByRole('heading', { level: 1 }), 'bucket');
-  await button(page, 'Edit source').click();
+  await chooseMore(page, 'Edit source');
   await dialog.getByLabel('Credentials').fill('session_token=added');
   await button(dialog, 'Save').click();
   await dialog.waitFor({ state: 'detached' });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import type { Page, Route } from 'playwright-core';
-import { assertAccessible, button, link, openFleet, panel, shows, stateIs, table } from './browser.ts';
+import { assertAccessible, button, chooseMore, link, openFleet, panel, shows, stateIs, table } from './browser.ts';
 import { fluvial, query, startMinio, until, visit } from './fleet.ts';
 import './units.ts';
 
@@ -12,9 +12,11 @@ const source = `${fleet.folder}/photos`;
 const NAMES = ['a_b.txt', 'axb.txt', 'sub/ÉCOLE du soir.txt', 'notes.txt'];
 const PHOTOS = 'datasets/default/photos';
 
+const IN_MENU = /^(Tag|Verify|Rescan)/;
+
 /** Opens a dialog, fills in its fields, and presses `verb`. */
 async function submit(page: Page, action: string, verb: string, fields: Record<string, string> = {}) {
-  await button(page, action).click();
+  await (IN_MENU.test(action) ? chooseMore(page, action) : button(page, action).click());
   // The inner one, if one dialog has opened another.
   const dialog = page.locator('dialog', { has: button(page, verb), hasNot: page.locator('dialog') });
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label, { exact: true }).fill(value);
@@ -34,7 +36,8 @@ pageTest('a folder gets two verified copies, in spite of typing errors', 'overvi
   await link(page, 'Create a dataset').click();
   await act(page, 'New dataset', 'Create', { Name: 'photos', Source: `${source}-typo` });
   await shows(page.getByRole('alert'), 'photos-typo');
-  await act(page, 'Edit source', 'Save', { Source: source });
+  await act(page, 'Correct the source', 'Save', { Source: source });
+  await link(page, 'Files').click();
   await link(page, 'notes.txt').waitFor();
 
   await button(page, 'Sync…').click();
@@ -69,7 +72,7 @@ pageTest('a folder gets two verified copies, in spite of typing errors', 'overvi
   }
 });
 
-pageTest('a filter takes words literally, in any order and case', PHOTOS, async (page) => {
+pageTest('a filter takes words literally, in any order and case', `${PHOTOS}/files`, async (page) => {
   const found = table(page, 'Files').locator('tbody');
   await page.getByRole('searchbox').fill('A_b');
   await shows(found, /^a_b\.txt8 B$/);
@@ -80,16 +83,16 @@ pageTest('a filter takes words literally, in any order and case', PHOTOS, async 
   await shows(found, /^ÉCOLE du soir\.txt8 B$/);
 });
 
-pageTest('a rescan makes a version, and actions take the one on the screen', 'copies', async (page) => {
+pageTest('a rescan makes a version, and actions take the one on the screen', 'protection', async (page) => {
   // From here on only the tests change the copies.
   await act(page, 'Delete', 'Delete it');
   await until(`select 1 from datasets where wanted_copies is null`);
-  await visit(page, PHOTOS);
+  await visit(page, `${PHOTOS}/files`);
   for (const name of NAMES.slice(0, 3)) rmSync(`${source}/${name}`);
   writeFileSync(`${source}/notes.txt`, 'one\nthree\n');
   await act(page, 'Rescan', 'Rescan');
   await versionIs(page, 2);
-  await shows(page.locator('.facts'), 'Copies0Out of date2 copies');
+  await shows(page.locator('.facts'), 'Copies0 current, 2 out of date');
   await page.getByLabel('Version').selectOption('1');
   await act(page, 'Tag version 1', 'Tag', { Tag: 'first' });
   await until(`select 1 from versions where version = 1 and tags like '%first%'`);
@@ -133,6 +136,7 @@ pageTest('a dataset takes an upload, and is shared and cached', 'datasets', asyn
   await page.getByLabel('Source').fill(`${fleet.folder}/inbox`);
   await page.getByRole('checkbox').check();
   await button(page, 'Create').click();
+  await link(page, 'Files').click();
   // Two pieces.
   const contents = Buffer.alloc((4 << 20) + 1, 'abc');
   writeFileSync(`${fleet.folder}/big.bin`, contents);
@@ -197,7 +201,7 @@ pageTest('a Storage is deleted without its files, and a dataset with its copies'
   await until(`select 1 where not exists (select 1 from homes where storage = 'two')`);
   await link(page, 'photos').click();
   await shows(page.locator('h1'), 'photos');
-  await button(page, 'Delete').click();
+  await chooseMore(page, 'Delete');
   await page.getByRole('checkbox').check();
   await button(page, 'Delete it').click();
   await shows(page.locator('h1'), 'Datasets');

@@ -5,6 +5,9 @@ export const FLEET_GROUP = 'fluvial.io';
 export const FLEET = `/apis/${FLEET_GROUP}/v1alpha1`;
 
 export const RESCAN_REQUESTED = 'fluvial.io/rescan-requested';
+export const DESCRIPTION = 'fluvial.io/description';
+export const OWNER = 'fluvial.io/owner';
+export const CREATOR = 'fluvial.io/creator';
 
 export interface Metadata {
   name: string;

@@ -183,16 +183,21 @@ export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
   );
 }
 
-/** A command line, with a button that copies it. */
-export function Command({ text }: { text: string }) {
+/** A command line or a line of Python, with a button that copies it. */
+export function Command({ text, python }: { text: string; python?: boolean }) {
   const [copied, setCopied] = useState('');
   const copy = () => void navigator.clipboard.writeText(text).then(() => setCopied(text));
   return (
-    <div class="command">
+    <div class={python ? 'command python' : 'command'}>
       <code>
         {text.split(/(?<= )(--[a-z-]{1,24})/).map((part, at) => (at % 2 ? <span class="unbroken">{part}</span> : part))}
       </code>
-      <button type="button" class="icon" aria-label={copied === text ? 'Copied' : 'Copy the command'} onClick={copy}>
+      <button
+        type="button"
+        class="icon"
+        aria-label={copied === text ? 'Copied' : `Copy the ${python ? 'code' : 'command'}`}
+        onClick={copy}
+      >
         <Icon name={copied === text ? 'check' : 'copy'} />
       </button>
     </div>

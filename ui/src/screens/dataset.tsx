@@ -9,13 +9,15 @@ import { TagDialog } from '../actions/tag.tsx';
 import { VerifyDialog } from '../actions/verify.tsx';
 import { bytes, command, count, inNamespace, inWords, plural, withoutRepeats, withControls } from '../format.ts';
 import { pathOf } from '../hub/discovery.ts';
-import { condition, type Dataset, RESCAN_REQUESTED } from '../hub/kinds.ts';
+import { condition, type Dataset, DESCRIPTION, RESCAN_REQUESTED } from '../hub/kinds.ts';
 import { FAST, useObject } from '../hub/live.ts';
 import { ofDataset, text, useSql } from '../hub/sql.ts';
-import { Empty, Facts, Header, labelTexts, Loaded, Notice, Tabs, Tags, Time } from '../parts/basics.tsx';
+import { Empty, Facts, Header, Loaded, Notice, Tabs, Time } from '../parts/basics.tsx';
 import { Action } from '../parts/controls.tsx';
 import { Events, Raw, Report } from '../parts/details.tsx';
+import { Menu } from '../parts/menu.tsx';
 import { datasetHref, href, useRoute } from '../route.ts';
+import { AboutTab } from './dataset/about.tsx';
 import { Copies } from './dataset/copies.tsx';
 import { Files } from './dataset/files.tsx';
 import { versionIn } from './dataset/history.tsx';
@@ -25,7 +27,7 @@ import { Versions } from './dataset/versions.tsx';
 import { DatasetBadge } from './datasets.tsx';
 import { OperationTable } from './operations.tsx';
 
-const TABS = ['Files', 'Versions', 'Lineage', 'Copies', 'Usage', 'Activity'];
+const TABS = ['About', 'Files', 'Versions', 'Lineage', 'Copies', 'Usage', 'Activity'];
 
 /** What the catalog has worked out about a dataset's copies. */
 interface Safety {
@@ -63,9 +65,10 @@ function Activity({ dataset }: { dataset: Dataset }) {
 
 function Tab({ tab, dataset }: { tab: string; dataset: Dataset }) {
   const { namespace, name } = dataset.metadata;
+  if (tab === 'about') return <AboutTab dataset={dataset} />;
   if (tab === 'activity') return <Activity dataset={dataset} />;
   if (tab === 'copies') return <Copies dataset={dataset} />;
-  if (tab === 'usage') return <Usage namespace={namespace} name={name} />;
+  if (tab === 'usage') return <Usage dataset={dataset.metadata} />;
   if (!dataset.status?.root) return <Empty>Its sources have not been listed yet.</Empty>;
   if (tab === 'versions') return <Versions namespace={namespace} name={name} />;
   if (tab === 'lineage') return <Lineage namespace={namespace} name={name} />;
@@ -73,9 +76,25 @@ function Tab({ tab, dataset }: { tab: string; dataset: Dataset }) {
   return <Files namespace={namespace} name={name} isWritable={isWritable} current={dataset.status.version} />;
 }
 
+/** The current copies, and beside them the others, so that "0" does not seem to deny those. */
+function CopyCount({ copies, wanted_copies: wanted, outdated, href }: Safety & { href: string }) {
+  return (
+    <>
+      {count(copies)}
+      {!!wanted && ` of ${wanted}`}
+      {outdated > 0 && (
+        <>
+          {' '}
+          current, <a href={href}>{count(outdated)} out of date</a>
+        </>
+      )}
+    </>
+  );
+}
+
 function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; tab: string }) {
   const { metadata, status = {} } = dataset;
-  const { namespace, name, labels } = metadata;
+  const { namespace, name } = metadata;
   const isUnusable = status.phase !== 'Bound';
   const problem =
     condition(status, 'Stalled') ??
@@ -117,15 +136,9 @@ function Details({ dataset, safety, tab }: { dataset: Dataset; safety?: Safety; 
           ),
           Version: status.version,
           Scanned: status.scannedTime && <Time value={status.scannedTime} />,
-          Copies:
-            safety && status.root && count(safety.copies) + (safety.wanted_copies ? ` of ${safety.wanted_copies}` : ''),
-          'Out of date': safety?.outdated && (
-            <a href={datasetHref(namespace, name, 'copies')}>{plural(safety.outdated, 'copy', 'copies')}</a>
-          ),
+          Copies: safety && status.root && <CopyCount {...safety} href={datasetHref(namespace, name, 'copies')} />,
           Checked: safety?.checked_at && <Time value={safety.checked_at} />,
           'Backed up': safety?.backed_up_at && <Time value={safety.backed_up_at} />,
-          Creator: metadata.annotations?.['fluvial.io/creator'],
-          Labels: labels && <Tags values={labelTexts(labels)} />,
         }}
       />
       <Tabs
@@ -149,54 +162,62 @@ function Actions({ dataset }: { dataset: Dataset }) {
   const hasCopies = !!status?.homes?.length;
   const change = (verb: string) => ({ verb, resource: 'datasets', namespace, name });
   const create = (resource: string) => ({ verb: 'create', resource, namespace });
+  const hasSources = !!spec.mounts?.length;
+  const hasFailed = status?.phase === 'Failed';
+  const editSource = (label: string, style?: string) =>
+    hasSources && (
+      <Action label={label} style={style} right={change('patch')}>
+        {(close) => <SourceDialog dataset={dataset} close={close} />}
+      </Action>
+    );
   return (
     <>
-      <Delete kind="Dataset" noun="dataset" then="#/datasets" {...{ namespace, name, hasCopies }}>
-        Its versions, tags and caches are deleted. The files of its sources stay.{' '}
-        {!!status?.protection?.rules?.length && 'To remove its copies too, first delete its rule, in the tab Copies.'}
-      </Delete>
-      {!!spec.mounts?.length && (
-        <>
-          <Action
-            label="Edit source"
-            style={status?.phase === 'Failed' ? 'primary' : undefined}
-            right={change('patch')}
-          >
-            {(close) => <SourceDialog dataset={dataset} close={close} />}
-          </Action>
-          <Action label="Rescan" right={change('patch')}>
-            {(close) => <RescanDialog {...{ namespace, name, close }} />}
-          </Action>
-        </>
-      )}
+      {hasFailed && editSource('Correct the source', 'primary')}
       {!!version && (
         <>
-          <Action label="Share" right={create('rolebindings')}>
-            {(close) => <ShareDialog dataset={metadata} close={close} />}
+          <Action label={`Sync${which}…`} style={hasFailed ? undefined : 'primary'} right={create('datamigrates')}>
+            {(close) => <SyncDialog {...{ namespace, name, close }} given={{ version: earlier }} />}
           </Action>
-          <Action label={`Tag${which}`} right={change('update')}>
-            {(close) => <TagDialog {...{ namespace, name, version, close }} />}
-          </Action>
-          {hasCopies && (
-            <Action label="Verify" right={create('datamigrates')}>
-              {(close) => <VerifyDialog {...{ namespace, name, close }} />}
-            </Action>
-          )}
           <Action label="Protect…" right={create('copyrules')}>
             {(close) => <ProtectDialog {...{ namespace, name, close }} />}
           </Action>
-          <Action label={`Sync${which}…`} style="primary" right={create('datamigrates')}>
-            {(close) => <SyncDialog {...{ namespace, name, close }} given={{ version: earlier }} />}
+          <Action label="Share" right={create('rolebindings')}>
+            {(close) => <ShareDialog dataset={metadata} close={close} />}
           </Action>
         </>
       )}
+      <Menu label="More">
+        {!!version && (
+          <Action label={`Tag${which}`} right={change('update')}>
+            {(close) => <TagDialog {...{ namespace, name, version, close }} />}
+          </Action>
+        )}
+        {!!version && hasCopies && (
+          <Action label="Verify" right={create('datamigrates')}>
+            {(close) => <VerifyDialog {...{ namespace, name, close }} />}
+          </Action>
+        )}
+        {hasSources && (
+          <Action label="Rescan" right={change('patch')}>
+            {(close) => <RescanDialog {...{ namespace, name, close }} />}
+          </Action>
+        )}
+        {editSource('Edit source')}
+        <Delete kind="Dataset" noun="dataset" then="#/datasets" style="destructive" {...{ namespace, name, hasCopies }}>
+          Its versions, tags and caches are deleted. The files of its sources stay.{' '}
+          {!!status?.protection?.rules?.length && 'To remove its copies too, first delete its rule, in the tab Copies.'}
+        </Delete>
+      </Menu>
     </>
   );
 }
 
-export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: string; name: string; tab?: string }) {
+export function DatasetScreen({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
   const live = useObject<Dataset>(pathOf('Dataset', namespace, name), 2 * FAST);
   const dataset = live.data;
+  // Links to files may leave out the tab.
+  const { query } = useRoute();
+  tab ??= ['path', 'file', 'q', 'version'].some((key) => key in query) ? 'files' : 'about';
   const safety = useSql<Safety>(
     `select places, copies, wanted_copies, risk, checked_at, backed_up_at,
     (select count(*) from copies where ${ofDataset(namespace, name)} and kind in ('home', 'mirror') and state = 'Ready' and not current)
@@ -215,7 +236,7 @@ export function DatasetScreen({ namespace, name, tab = 'files' }: { namespace: s
         status={dataset && <DatasetBadge phase={dataset.status?.phase} {...safety} />}
         actions={dataset && <Actions dataset={dataset} />}
       >
-        {dataset?.metadata.annotations?.['fluvial.io/description']}
+        {dataset?.metadata.annotations?.[DESCRIPTION]}
       </Header>
       <Loaded live={live}>{(dataset) => <Details dataset={dataset} safety={safety} tab={tab} />}</Loaded>
     </>

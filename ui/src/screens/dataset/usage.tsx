@@ -1,14 +1,16 @@
-// How much of a dataset was read, by day and by cluster.
+// How much of a dataset was read, by day, by cluster and by reader.
 import { bytes, count } from '../../format.ts';
-import type { DatasetName } from '../../hub/kinds.ts';
+import type { Metadata } from '../../hub/kinds.ts';
 import { ofDataset, useSql } from '../../hub/sql.ts';
 import { Empty, Loaded, Panel, Time } from '../../parts/basics.tsx';
 import { Chart, type Point } from '../../parts/chart.tsx';
 import { Filter } from '../../parts/controls.tsx';
 import { SqlTable } from '../../parts/table.tsx';
 import { clusterHref, useRoute } from '../../route.ts';
+import { Readers } from './readers.tsx';
 
-export function Usage({ namespace, name }: DatasetName) {
+export function Usage({ dataset }: { dataset: Metadata }) {
+  const { namespace, name } = dataset;
   const length = useRoute().query.days === '90' ? 90 : 30;
   const days = Array.from({ length }, (_, at) =>
     new Date(Date.now() - (length - 1 - at) * 86_400_000).toISOString().slice(0, 10),
@@ -66,6 +68,7 @@ export function Usage({ namespace, name }: DatasetName) {
           ]}
         />
       </Panel>
+      <Readers {...dataset} />
     </>
   );
 }
