@@ -1,13 +1,17 @@
-// Goes to any section, dataset, Storage, cluster or operation by a part of its name.
+// Goes to a dataset or file that the hub's search finds, or to a section, Storage, cluster or operation by its name.
+import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { kindName } from './hub/kinds.ts';
-import { ONCE } from './hub/live.ts';
+import { type Live, ONCE } from './hub/live.ts';
+import { type FoundDataset, type FoundFile, useSearch } from './hub/search.ts';
 import { contains, text, useSql } from './hub/sql.ts';
 import { Problem } from './parts/basics.tsx';
 import { type Closable, Modal, useSettled } from './parts/controls.tsx';
 import { Icon, type IconName } from './parts/icon.tsx';
-import { clusterHref, datasetHref, go, href, operationHref, storageHref } from './route.ts';
+import { MatchedField } from './parts/matches.tsx';
+import { clusterHref, datasetHref, fileHref, go, href, operationHref, storageHref } from './route.ts';
 import { useSections } from './sections.ts';
+import { hasWords } from './words.ts';
 
 interface Found {
   kind: string;
@@ -16,26 +20,56 @@ interface Found {
   name: string;
 }
 
-type Choice = [icon: IconName, title: string, detail: string, href: string];
+type Choice = [icon: IconName, title: string, detail: string, href: string, match?: ComponentChildren];
 
 function search(words: string): string {
   const first = (columns: string, table: string) =>
     `select * from (select ${columns}, name from ${table} where ${contains(['name'], words)} limit 6)`;
   const all = [
-    `select * from (select 'Dataset' as kind, null as mode, namespace, name from datasets where name = ${text(words)} limit 6)`,
-    first(`'Dataset', null, namespace`, 'datasets'),
-    first(`'Storage', null, ''`, 'storages'),
+    first(`'Storage' as kind, null as mode, '' as namespace`, 'storages'),
     first(`'Cluster', null, ''`, 'clusters'),
     first('kind, mode, namespace', 'operations'),
   ];
-  return `select distinct * from (${all.join(' union all ')}) order by name != ${text(words)}, kind != 'Dataset', name`;
+  return `select * from (${all.join(' union all ')}) order by name != ${text(words)}, name`;
 }
 
 function choice({ kind, mode, namespace, name }: Found): Choice {
   if (kind === 'Storage') return ['storages', name, kind, storageHref(name)];
   if (kind === 'Cluster') return ['clusters', name, kind, clusterHref(name)];
-  if (kind === 'Dataset') return ['datasets', name, `Dataset in ${namespace}`, datasetHref(namespace, name)];
   return ['operations', name, `${kindName(kind, mode)} in ${namespace}`, operationHref(kind, namespace, name)];
+}
+
+function datasetChoice({ namespace, name, matches }: FoundDataset, words: string): Choice {
+  const [best] = hasWords(words)(name) ? [] : matches.filter(({ field }) => field !== 'name');
+  const match = best && <MatchedField {...best} words={words} />;
+  return ['datasets', name, `Dataset in ${namespace}`, datasetHref(namespace, name), match];
+}
+
+const fileChoice = ({ namespace, dataset, path }: FoundFile): Choice => [
+  'file',
+  path,
+  `File in ${dataset}`,
+  fileHref(namespace, dataset, path),
+];
+
+/** The objects that match, with the datasets in the hub's order. */
+function useObjects(words: string) {
+  const settled = useSettled(words);
+  const [datasets, files] = [useSearch('datasets', settled, 6), useSearch('files', settled, 4)];
+  const others = useSql<Found>(settled ? search(settled) : null, ONCE);
+  // Until the answer for these words is there, what still matches of the last one stays.
+  const matches = hasWords(words);
+  const keep = ({ outdated }: Live<unknown>, choices: Choice[] = []) =>
+    choices.filter(([, title]) => words && ((settled === words && !outdated) || matches(title)));
+  const ofDatasets = keep(
+    datasets,
+    datasets.data?.datasets.map((it) => datasetChoice(it, words)),
+  );
+  const ofOthers = keep(others, others.data?.map(choice));
+  // Another object goes before the datasets only if it alone has exactly this name.
+  const exact = ofDatasets[0]?.[1] === words ? [] : ofOthers.filter(([, title]) => title === words);
+  const choices = new Set([...exact, ...ofDatasets, ...ofOthers, ...keep(files, files.data?.files.map(fileChoice))]);
+  return { choices, error: datasets.error ?? others.error ?? files.error };
 }
 
 export function Palette({ close }: Closable) {
@@ -43,16 +77,11 @@ export function Palette({ close }: Closable) {
   const [position, setPosition] = useState(0);
   const sections = useSections();
   const words = typed.trim();
-  const settled = useSettled(words);
-  const found = useSql<Found>(settled ? search(settled) : null, ONCE);
-  const matches = (name: string) =>
-    words
-      .toLowerCase()
-      .split(/[\s*]+/)
-      .every((word) => name.toLowerCase().includes(word));
+  const found = useObjects(words);
+  const matches = hasWords(words);
   const choices: Choice[] = [
     ...sections.filter(([, title]) => matches(title)).map(([id, title]): Choice => [id, title, '', href([id])]),
-    ...(found.data ?? []).filter(({ name }) => words && matches(name)).map(choice),
+    ...found.choices,
     ...(words
       ? [['search', `Search datasets and files for “${words}”`, '', href(['datasets'], { q: words })] as Choice]
       : []),
@@ -77,7 +106,7 @@ export function Palette({ close }: Closable) {
         aria-expanded="true"
         aria-controls="choices"
         aria-activedescendant={`choice-${current}`}
-        placeholder="Go to a dataset, Storage, cluster or operation"
+        placeholder="Find a dataset, file, Storage, cluster or operation"
         value={typed}
         onKeyDown={press}
         onInput={(event) => {
@@ -87,7 +116,7 @@ export function Palette({ close }: Closable) {
       />
       <Problem error={found.error} />
       <div id="choices" role="listbox" aria-label="Results">
-        {choices.map(([icon, title, detail, address], at) => (
+        {choices.map(([icon, title, detail, address, match], at) => (
           <div
             key={address}
             id={`choice-${at}`}
@@ -96,7 +125,10 @@ export function Palette({ close }: Closable) {
             onClick={() => choose(address)}
           >
             <Icon name={icon} />
-            {title}
+            <span>
+              {title}
+              {match}
+            </span>{' '}
             <small>{detail}</small>
           </div>
         ))}

@@ -35,6 +35,7 @@ pageTest('names, descriptions, logs and previews stay text', '', async (page) =>
   await shows(panel(page, 'Log'), MARKUP);
   await link(page, 'odd').click();
   await shows(page.locator('.lead'), MARKUP);
+  await link(page, 'Files').click();
   await link(page, `${MARKUP}.html`).click();
   await shows(page.locator('pre'), '<script>alert(1)</script>');
   for (const name of ['picture.svg', 'picture.png']) {
@@ -54,7 +55,7 @@ pageTest('names, descriptions, logs and previews stay text', '', async (page) =>
   await shows(page.locator('pre'), 'inside');
 
   await link(page.getByRole('banner').first(), 'Datasets').click();
-  await page.getByRole('searchbox', { name: 'Dataset, label or file name' }).fill(`' or 1=1 --`);
+  await page.getByRole('searchbox', { name: 'Dataset, column, README or file name' }).fill(`' or 1=1 --`);
   await page.getByText('No dataset matches.').waitFor();
   assert.deepEqual(dialogs, []);
 });
