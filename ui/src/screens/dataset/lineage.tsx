@@ -1,62 +1,41 @@
 // The jobs that made a dataset and those that read it, with the versions between them.
-import { ago } from '../../format.ts';
 import { pathOf } from '../../hub/discovery.ts';
 import type { DatasetName } from '../../hub/kinds.ts';
 import { SLOW, useObject } from '../../hub/live.ts';
+import { ofDataset, useSql } from '../../hub/sql.ts';
 import { Empty, Loaded, Panel } from '../../parts/basics.tsx';
-import { Graph, type GraphNode } from '../../parts/graph.tsx';
-import { datasetHref, operationHref, queryString, setFilter, useRoute } from '../../route.ts';
+import { Graph } from '../../parts/graph.tsx';
+import { queryString, setFilter, useRoute } from '../../route.ts';
 import { useVersions, versionIn, VersionSelect } from './history.tsx';
-
-interface VersionId {
-  dataset: string;
-  uid: string;
-  version: number;
-}
-
-interface Run {
-  name: string;
-  uid: string;
-  time: string;
-  inputs?: VersionId[];
-  outputs?: VersionId[];
-}
+import { nodesOf, type Run, type VersionId, versionsOf } from './lineage-nodes.ts';
 
 const MAX_RUNS = 100;
+/** The most datasets whose tags are asked for. */
+const MAX_TAGGED = 150;
 
-function nodesOf(runs: Run[], { namespace, name }: DatasetName): GraphNode[] {
-  const nodes = new Map<string, GraphNode>();
-  const add = ({ dataset, uid, version }: VersionId) => {
-    const id = `${uid}@${version}`;
-    const href = datasetHref(namespace, dataset, 'lineage', { version });
-    const node = nodes.get(id) ?? {
-      id,
-      after: [],
-      title: dataset,
-      detail: `Version ${version}`,
-      icon: 'datasets',
-      href,
-      isCurrent: dataset === name,
-    };
-    nodes.set(id, node);
-    return node;
-  };
-  for (const { outputs = [], ...job } of runs) {
-    if (nodes.has(job.uid)) continue;
-    const after = (job.inputs ?? []).map((input) => add(input).id);
-    const href = operationHref('DataProcess', namespace, job.name);
-    nodes.set(job.uid, {
-      id: job.uid,
-      after,
-      title: job.name,
-      detail: `Job, ${ago(job.time)}`,
-      icon: 'sql',
-      tone: 'idle',
-      href,
-    });
-    for (const output of outputs) add(output).after.push(job.uid);
-  }
-  return [...nodes.values()];
+function RunGraph({ runs, ...asked }: DatasetName & { runs: Run[]; version?: number }) {
+  const namespaceOf = (it: VersionId) => it.namespace ?? asked.namespace;
+  const datasets = new Set(runs.flatMap(versionsOf).map((it) => `(${ofDataset(namespaceOf(it), it.dataset)})`));
+  const tagged = useSql<{ namespace: string; dataset: string; version: number; tags: string }>(
+    `select namespace, dataset, version, tags from versions
+    where tags != '[]' and (${[...datasets].slice(0, MAX_TAGGED).join(' or ') || '0'})`,
+  );
+  const tags = new Map(tagged.data?.map((row) => [`${row.namespace}/${row.dataset}@${row.version}`, row.tags]));
+  const tagsOf = (it: VersionId) =>
+    JSON.parse(tags.get(`${namespaceOf(it)}/${it.dataset}@${it.version}`) ?? '[]') as string[];
+  const nodes = nodesOf(runs, asked, tagsOf);
+  const notes = [
+    nodes.some((node) => node.dashed) && 'A dashed arrow leads to a later version that still has files of the run.',
+    runs.some((run) => run.reported) &&
+      'Fluvial did not run what is marked “reported”, and takes a client’s word for it.',
+  ].filter(Boolean);
+  return (
+    <>
+      <Graph label="Graph of the lineage" nodes={nodes} />
+      {notes.length > 0 && <p class="padded dim">{notes.join(' ')}</p>}
+      {tagged.outdated && <span aria-busy="true" />}
+    </>
+  );
 }
 
 export function Lineage(dataset: DatasetName) {
@@ -77,12 +56,12 @@ export function Lineage(dataset: DatasetName) {
       <Loaded live={live}>
         {({ upstream = [], downstream = [] }) => {
           const runs = [...upstream, ...downstream].sort((a, b) => b.time.localeCompare(a.time));
-          if (runs.length === 0) return <Empty>No job has read or written it.</Empty>;
+          if (runs.length === 0) return <Empty>No job or reported run has read or written it.</Empty>;
           return (
             <>
-              <Graph label="Graph of the lineage" nodes={nodesOf(runs.slice(0, MAX_RUNS), dataset)} />
+              <RunGraph {...dataset} version={version} runs={runs.slice(0, MAX_RUNS)} />
               {runs.length > MAX_RUNS && (
-                <p class="padded dim">The newest {MAX_RUNS} jobs. Choose a version to see others.</p>
+                <p class="padded dim">The newest {MAX_RUNS} runs. Choose a version to see others.</p>
               )}
             </>
           );

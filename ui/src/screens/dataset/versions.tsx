@@ -1,8 +1,9 @@
-// The history of a dataset, and the files that differ between two versions.
+// The history of a dataset, and the columns and files that differ between two versions.
 import { useState } from 'preact/hooks';
 import { RollbackDialog } from '../../actions/rollback.tsx';
 import { TagDialog, UntagDialog } from '../../actions/tag.tsx';
 import { bytes, command, count, inNamespace, NONE, signedBytes } from '../../format.ts';
+import { isBinary } from '../../formats/names.ts';
 import type { DatasetName, Version } from '../../hub/kinds.ts';
 import { ONCE } from '../../hub/live.ts';
 import { ofDataset, useSql } from '../../hub/sql.ts';
@@ -11,6 +12,7 @@ import { Action } from '../../parts/controls.tsx';
 import { Icon } from '../../parts/icon.tsx';
 import { Pager, SqlTable, Table } from '../../parts/table.tsx';
 import { datasetHref, fileHref, setFilter, useRoute, withQuery } from '../../route.ts';
+import { ColumnChanges } from './column-changes.tsx';
 import { useVersions, versionIn, VersionSelect } from './history.tsx';
 import { ChangedLines, MAX_COMPARED } from './lines.tsx';
 
@@ -20,6 +22,9 @@ interface Change {
   size: number | null;
   old_size: number | null;
 }
+
+const hasLines = ({ change, path, size, old_size }: Change) =>
+  change === 'changed' && !isBinary(path) && Math.max(size ?? 0, old_size ?? 0) <= MAX_COMPARED;
 
 /** The space that earlier versions take in each Storage, beyond the copy itself. */
 function KeptBytes({ namespace, name }: DatasetName) {
@@ -43,6 +48,7 @@ function Differences({ namespace, name, from, to }: DatasetName & { from: number
   ).data;
   return (
     <>
+      {from !== to && <ColumnChanges {...{ namespace, name, from, to }} />}
       {!!totals?.length && (
         <p class="padded summary">
           {totals.map(({ change, files }) => (
@@ -65,7 +71,7 @@ function Differences({ namespace, name, from, to }: DatasetName & { from: number
             cell: (row) => (
               <span class="line">
                 <a href={fileHref(namespace, name, row.path, row.change === 'removed' ? from : to)}>{row.path}</a>
-                {row.change === 'changed' && Math.max(row.size ?? 0, row.old_size ?? 0) <= MAX_COMPARED && (
+                {hasLines(row) && (
                   <Action
                     label="Lines"
                     style="small"
