@@ -1,7 +1,7 @@
 // Takes the manual's pictures of a new sample fleet. Given a folder, it writes every screen there instead: light and
 // dark, at the widths of a laptop and a phone.
 import { resolve } from 'node:path';
-import { settled, startBrowser, startFleet, startUi, until, visit } from '../tests/fleet.ts';
+import { chooseBundle, settled, startBrowser, startFleet, startUi, until, visit } from '../tests/fleet.ts';
 import { SCREENS } from '../tests/tour.ts';
 
 const folder = process.argv[2];
@@ -11,7 +11,9 @@ try {
   await until(`select 1 from clusters where state = 'Unreachable'`);
   await until(`select 1 from usage where dataset = 'trips'`);
   await until(`select 1 from operations where name = 'genomes-to-lab' and bytes_done > 1e8`);
+  await until(`select 1 from datasets where name = 'trips' and described_version = version`);
   const page = await browser.newPage({ reducedMotion: 'reduce' });
+  await chooseBundle(page.context());
   await page.goto(await ui.nextLink());
   await settled(page);
   const show = async (address: string, width: number, height: number, colorScheme: 'light' | 'dark' = 'light') => {
@@ -33,6 +35,8 @@ try {
   } else {
     await show('overview', 1280, 800);
     await take('overview');
+    await show('datasets/default/trips', 1280, 840);
+    await take('about');
     await show('datasets/default/trips/versions', 1280, 760);
     await take('versions');
     await show('flows/default/train-fares/DataFlow', 1280, 700, 'dark');
