@@ -67,6 +67,11 @@ def write_tables(folder: Path) -> dict[str, Expected]:
 
     catalog = SqlCatalog("test", uri=f"sqlite:///{folder.parent}/catalog.db", warehouse=folder.as_uri())
     catalog.create_namespace("lake")
+    # The metadata of a dropped table stays, and has higher numbers than that of its successor.
+    dropped = catalog.create_table("lake.trips", rich.select(["text"]).schema)
+    for _ in range(8):
+        dropped.append(rich.select(["text"]))
+    catalog.drop_table("lake.trips")
     iceberg = catalog.create_table("lake.trips", rows(0).schema)
     iceberg.append(rows(0))
     iceberg.append(rows(10))

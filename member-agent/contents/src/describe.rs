@@ -96,7 +96,7 @@ impl Description<'_> {
             let (path, file) = entry?;
             logs.add(&path, file);
             if let Some(rank) = READMES.iter().position(|name| name.eq_ignore_ascii_case(path.as_str())) {
-                readmes.push((rank, (path, file)));
+                readmes.push(((file.size == 0, rank), (path, file)));
             }
         }
         Ok((logs, readmes.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, readme)| readme)))
@@ -155,7 +155,9 @@ impl Description<'_> {
             self.sources.check_running()?;
             let (path, file) = entry?;
             let Some(format) = path.name().and_then(Format::of) else { continue };
-            if is_ignored(path.as_str()) || logs.covers(path.as_str()) {
+            // No log lists such a text file, even if it lies in a table's directory.
+            let is_text = matches!(format, Format::Csv | Format::Tsv | Format::JsonLines);
+            if is_ignored(path.as_str()) || (!is_text && logs.covers(path.as_str())) {
                 continue;
             }
             batch.push((path.clone(), file, format));
@@ -229,7 +231,9 @@ impl Description<'_> {
 
     /// The directory of a Parquet table, if a reader that is given it finds only the table's files.
     fn loadable_directory(&self, group: &Group, table: &Table) -> Result<Option<String>, Error> {
-        let Some(directory) = group.own_directory().filter(|_| table.format == Format::Parquet.name()) else {
+        // pandas takes the columns of the first file, and drops those that only others have.
+        let is_uniform = table.format == Format::Parquet.name() && group.has_one_schema();
+        let Some(directory) = group.own_directory().filter(|_| is_uniform) else {
             return Ok(None);
         };
         let get = self.request.blocks.getter();

@@ -32,13 +32,15 @@ pub(crate) enum Format {
     /// A file named `.json`, which is a table only if it has several lines with an object each.
     Json,
     Safetensors,
+    /// A format for tables that is not read. Its files are named as skipped, so that nobody takes a list for complete.
+    Unsupported,
 }
 
 impl Format {
     pub fn of(name: &str) -> Option<Self> {
         let name = name.to_ascii_lowercase();
         let (stem, extension) = name.rsplit_once('.')?;
-        let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd");
+        let is_compressed = matches!(extension, "gz" | "gzip" | "bz2" | "xz" | "zst" | "zstd" | "zip");
         let extension = if is_compressed { stem.rsplit_once('.')?.1 } else { extension };
         match extension {
             "csv" => Some(Self::Csv),
@@ -49,6 +51,7 @@ impl Format {
             "parquet" | "parq" | "pq" => Some(Self::Parquet),
             "arrow" | "arrows" | "feather" | "ipc" if !is_compressed => Some(Self::Arrow),
             "safetensors" if !is_compressed => Some(Self::Safetensors),
+            "orc" | "avro" | "lance" | "xls" | "xlsx" | "ods" => Some(Self::Unsupported),
             _ => None,
         }
     }
@@ -61,6 +64,7 @@ impl Format {
             Self::Tsv => "tsv",
             Self::JsonLines | Self::Json => "jsonl",
             Self::Safetensors => "safetensors",
+            Self::Unsupported => "unsupported",
         }
     }
 
@@ -78,10 +82,11 @@ impl Format {
             Self::Tsv => text::read(file, |text| delimited::parse(text, b'\t')),
             Self::JsonLines => text::read(file, json_lines::parse),
             Self::Json => match text::read(file, json_lines::parse) {
-                Err(Unread::Invalid(_)) => Ok(None),
+                Err(Unread::Invalid(reason)) if reason != json_lines::IS_ARRAY => Ok(None),
                 read => Ok(read?.filter(|header| !matches!(header.rows, Rows::Exact(0 | 1)))),
             },
             Self::Safetensors => safetensors::read(file).map(Some),
+            Self::Unsupported => Err(Unread::invalid("the columns of its format are not read")),
         })?;
         header.map(Header::within_limits).transpose()
     }

@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use fluvial_base::contents::{Column, PartitionRange, Skipped, Table};
+use fluvial_base::contents::{Column, Dialect, PartitionRange, Skipped, Table};
 use fluvial_base::text::count;
 
 use crate::cache::{Schema, State};
@@ -203,6 +203,7 @@ impl Grouping {
             }
         }
         let mut groups: BTreeMap<(String, Format, i64), Group> = BTreeMap::new();
+        let mut only_skipped = Vec::new();
         for ((format, path), directory) in directories {
             let only_shape = |above: &str| shapes.get(&(format, above.to_owned())).copied().flatten();
             // Each directory of safetensors is a model of its own, such as one checkpoint.
@@ -215,17 +216,22 @@ impl Grouping {
                     }
                     continue;
                 };
-                let new = || Group { format, directory: path.clone(), is_shared: top.is_none(), part: Part::default() };
                 let key = (top.map_or(path.as_str(), |(top, _)| top).to_owned(), format, shape);
-                let group = groups.entry(key).or_insert_with(new);
-                // A directory with only skipped files is not where the table is.
-                if group.part.files == 0 {
-                    group.directory.clone_from(&path);
-                } else if part.files > 0 {
-                    let common =
-                        ancestors(&path).find(|above| ancestors(&group.directory).any(|other| other == *above));
-                    group.directory = common.unwrap_or_default().to_owned();
+                if part.files == 0 {
+                    only_skipped.push((key, path.clone(), part));
+                    continue;
                 }
+                let new = || Group { format, directory: path.clone(), is_shared: top.is_none(), part: Part::default() };
+                let group = groups.entry(key).or_insert_with(new);
+                let common = ancestors(&path).find(|above| ancestors(&group.directory).any(|other| other == *above));
+                group.directory = common.unwrap_or_default().to_owned();
+                group.part.merge(part);
+            }
+        }
+        // A directory with only skipped files does not decide where a table is, and counts only if it lies within.
+        for (key, path, part) in only_skipped {
+            let around = groups.get_mut(&key).filter(|group| ancestors(&path).any(|above| above == group.directory));
+            if let Some(group) = around {
                 group.part.merge(part);
             }
         }
@@ -276,6 +282,10 @@ impl Group {
         (!self.is_shared && (self.part.files > 1 || self.part.partitions > 0)).then_some(&self.directory)
     }
 
+    pub const fn has_one_schema(&self) -> bool {
+        self.part.schemas.len() == 1
+    }
+
     /// A pattern for the table's files: what their paths begin with, and the extension of the first.
     pub fn pattern(&self) -> String {
         let Part { first_path, last_path, .. } = &self.part;
@@ -314,24 +324,30 @@ impl Group {
             rows_estimated: rows.count().is_some() && (part.has_estimates || part.counted_files < part.files),
             partitions: (part.partitions > 0).then_some(part.partitions),
             columns: columns.finish(&part.partition_columns, dialect.is_some()),
-            note: self.note(),
+            note: self.note(dialect.as_ref()),
             load_path: part.first_path.clone(),
             dialect,
         })
     }
 
-    fn note(&self) -> String {
+    fn note(&self, dialect: Option<&Dialect>) -> String {
         let Part { files, counted_files, skipped_files, has_estimates, .. } = self.part;
         let sample = match counted_files {
             0 => None,
             _ if counted_files < files => {
                 Some(format!("the rows are estimated from {}", count(counted_files, "file", "files")))
             }
-            _ => has_estimates.then(|| "the rows are estimated from the beginnings of the files".to_owned()),
+            _ => {
+                has_estimates.then(|| "the rows and columns are estimated from the beginnings of the files".to_owned())
+            }
         };
         let skipped = (skipped_files > 0)
-            .then(|| format!("{} beside it could not be read", count(skipped_files, "file", "files")));
-        Vec::from_iter(sample.into_iter().chain(skipped)).join("; ")
+            .then(|| format!("without {} that could not be read", count(skipped_files, "file", "files")));
+        // The pattern may match the files of other tables too.
+        let example =
+            (self.is_shared && files > 1).then(|| format!("the files that are like {}", self.part.first_path));
+        let unnamed = dialect.filter(|dialect| !dialect.has_header).map(|_| "no header was recognised".to_owned());
+        Vec::from_iter([example, unnamed, sample, skipped].into_iter().flatten()).join("; ")
     }
 }
 

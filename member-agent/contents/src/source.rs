@@ -16,7 +16,7 @@ use crate::error::{Error, Unread};
 
 /// How many files are read at a time.
 const READERS: usize = 16;
-const CHANGED: &str = "it has changed since the scan";
+const CHANGED: &str = "it has changed or gone since the scan";
 
 /// Requests to the sources, and the bytes that they return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -120,7 +120,15 @@ fn delimited_text_is_read_as_people_save_it() {
         (b"d,t,b\n2026-01-02,2026-01-02 08:00:00,true\n", "1: d date, t timestamp, b bool"),
         (b"only,names\n", "0: only string, names string"),
         (b"", ""),
-        (b"PK\x03\x04\x14\x00\x00\x00", "it is not text"),
+        (b"PK\x03\x04\x14\x00\x00\x00", "it is a ZIP archive or a workbook, and those are not read"),
+        (b"\x89PNG\r\n\x1a\n\x00", "it is not text"),
+        (b"<!DOCTYPE html>\n<p>404, not found", "it is HTML or XML, perhaps the error page of a download"),
+        (b"# Staff\nname,age\n#\n# Sales\nZoe,3\n#Bo,9\nAl,4\n", PEOPLE),
+        (b"name,age\n#fff,3\n#000,4\n", PEOPLE),
+        (b"Staff list,,\n,,\nname,age,\nZoe,3,\n  \nAl,4,\n", "2: name string, age int64, column2 string"),
+        (b"name,age\nr1,Zoe,3\nr2,Al,4\n", "2: column0 string, name string, age int64"),
+        (b"name,age\nZoe,\"3\nAl,4\nBo,5\n", "one of its quotation marks is never closed"),
+        (b"land,2024,2025\nFR,1,3\n", "1: land string, 2024 int64, 2025 int64"),
     ];
     for (bytes, expected) in cases {
         assert_eq!(found_in("t.CSV", bytes), *expected, "{}", String::from_utf8_lossy(bytes));
@@ -134,14 +142,18 @@ fn no_value_of_a_row_is_described() {
     let folder = Folder::new(&[
         ("numbers.csv", "secret,3\nother,4\n"),
         ("addresses.tsv", "Ann\tsecret@example.org\nBob\tbob@example.org\n"),
+        ("dates/a.csv", "secret;03.02.1984;4200,50\nother;01.01.1990;5100,00\n"),
+        ("sheet.xlsx", "secret"),
         ("named.csv", "name\nsecret\n"),
         ("rows.jsonl", "{\"a\": \"secret\", \"b\": {\"secret\": 1}}\n"),
         ("broken.jsonl", "\"secret\"\n"),
         ("vocabulary.json", "{\"secret\": 1}"),
         ("keyed.jsonl", &keyed),
+        ("by-address/a.jsonl", "{\"secret@example.org\": 1}\n"),
+        ("records.json", "[{\"a\": \"secret\"}]"),
     ]);
     let contents = folder.describe();
-    assert_eq!((contents.tables.len(), contents.skipped_files), (5, 1));
+    assert_eq!((contents.tables.len(), contents.skipped_files), (7, 3));
     assert!(!format!("{contents:?}").contains("secret"), "{contents:?}");
 }
 
@@ -255,11 +267,9 @@ fn files_with_the_same_columns_in_one_tree_are_one_table() {
     let [events, .., trips] = &contents.tables[..] else { unreachable!() };
     let days = events.columns[3].partition.clone().unwrap();
     assert_eq!((events.partitions, days.first.as_deref(), days.last.as_deref()), (Some(2), Some("9"), Some("10")));
-    assert_eq!((&*events.load_path, &*trips.load_path), ("events", "trips/test/a.parquet"));
-    assert_eq!(trips.note, "1 file beside it could not be read");
-    let line =
-        |table: &Table| python_line("n", "d", Some(&Contents { tables: vec![table.clone()], ..Contents::default() }));
-    assert!(line(events).ends_with("/events\")") && line(trips).ends_with("# only one of the table's files"));
+    assert_eq!((&*events.load_path, &*trips.load_path), ("events/day=10/a.parquet", "trips/test/a.parquet"));
+    assert_eq!(trips.note, "without 1 file that could not be read");
+    assert!(python_line("n", "d", Some(&contents)).ends_with("# only one of the table's files"));
     assert_eq!(contents.readme.unwrap().text, "# Trips");
 }
 
@@ -267,7 +277,7 @@ fn files_with_the_same_columns_in_one_tree_are_one_table() {
 fn a_damaged_file_above_a_table_does_not_move_it() {
     let folder = Folder::new(&[("broken.parquet", Vec::new()), ("rides/y=1/a.parquet", parquet(&["km"], 1))]);
     let table = &folder.describe().tables[0];
-    assert_eq!((&*table.path, &*table.load_path), ("rides", "rides"));
+    assert_eq!((&*table.path, &*table.load_path, &*table.note), ("rides", "rides", ""));
 }
 
 // Promise: catalog/budget
@@ -295,7 +305,7 @@ fn a_file_that_has_changed_since_the_scan_is_not_described_and_a_damaged_cache_i
     let (root, sources) = folder.scan(Budget::PER_VERSION);
     folder.write("t.csv", "other\n1\n");
     let contents = folder.with_request(root, |request| describe(request, "", &sources).unwrap());
-    assert_eq!((contents.tables.len(), &*contents.skipped[0].reason), (0, "it has changed since the scan"));
+    assert_eq!((contents.tables.len(), &*contents.skipped[0].reason), (0, "it has changed or gone since the scan"));
     assert_eq!(summary(&folder.describe().tables[0]), "1: other int64");
 }
 
@@ -310,5 +320,8 @@ fn digests_are_added_for_the_files_that_are_unchanged() {
     let entries = walk(digested.root, folder.blocks.getter()).map(|entry| entry.unwrap().1);
     let digests: Vec<_> = entries.map(|entry| Entry::digest(&entry)).collect();
     assert_eq!(digests, [Some(Digest::of(&large)), Some(Digest::of(b"")), None]);
-    assert_eq!((digested.missing, digested.example.as_deref()), (1, Some("\"c\": it has changed since the scan")));
+    assert_eq!(
+        (digested.missing, digested.example.as_deref()),
+        (1, Some("\"c\": it has changed or gone since the scan"))
+    );
 }

@@ -94,6 +94,10 @@ pub struct Dialect {
     /// The number of lines before the table.
     pub skipped_lines: u64,
     pub has_header: bool,
+    /// The rows end with a delimiter, and the header does not.
+    pub has_trailing_delimiter: bool,
+    /// Lines that begin with `#` stand between the rows.
+    pub has_comments: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -9,17 +9,33 @@ use fluvial_base::contents::{Column, Dialect};
 
 use super::header::{Header, MAX_COLUMNS, Rows, too_many_columns};
 use super::text::Text;
-use super::values::{NULL, STRING, text_type, wider};
+use super::values::{NULL, STRING, is_no_name, text_type, wider};
 use crate::error::Unread;
 
 /// How many rows decide the delimiter, and how many the types.
 const SHAPE_ROWS: usize = 100;
 const TYPE_ROWS: u64 = 20_480;
 
-fn records(text: &str, delimiter: u8) -> impl Iterator<Item = StringRecord> {
-    let mut builder = csv::ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).delimiter(delimiter);
-    builder.from_reader(text.as_bytes()).into_records().map_while(Result::ok)
+/// A text without the comments at its top.
+#[derive(Clone, Copy)]
+struct Body<'a> {
+    text: &'a str,
+    /// The delimiter, if a spreadsheet's line `sep=` names it.
+    delimiter: Option<u8>,
+    /// There were comments, so a later line that begins with `#` is one too. Otherwise it may be a value, such as a colour.
+    has_comments: bool,
+}
+
+impl Body<'_> {
+    fn records(self, delimiter: u8) -> impl Iterator<Item = StringRecord> {
+        let mut builder = csv::ReaderBuilder::new();
+        builder.has_headers(false).flexible(true).delimiter(delimiter);
+        let all = builder.from_reader(self.text.as_bytes()).into_records().map_while(Result::ok).enumerate();
+        let is_comment =
+            move |index, record: &StringRecord| self.has_comments && index > 0 && record[0].starts_with('#');
+        let is_blank = |record: &StringRecord| record.len() == 1 && record[0].trim().is_empty();
+        all.filter(move |(index, record)| !is_comment(*index, record) && !is_blank(record)).map(|(_, record)| record)
+    }
 }
 
 /// The rows of a text as one delimiter splits them.
@@ -33,9 +49,9 @@ struct Shape {
 }
 
 impl Shape {
-    fn of(text: &str, delimiter: u8) -> Self {
+    fn of(body: Body<'_>, delimiter: u8) -> Self {
         let mut by_width: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
-        for record in records(text, delimiter).take(SHAPE_ROWS) {
+        for record in body.records(delimiter).take(SHAPE_ROWS) {
             let (rows, filled_width) = by_width.entry(record.len()).or_default();
             let empty = record.iter().rev().take_while(|field| field.trim().is_empty()).count();
             *rows += 1;
@@ -45,28 +61,36 @@ impl Shape {
         Self { delimiter, width, rows, filled_width }
     }
 
+    /// Whether a row above the table is a title: it is too short, or a spreadsheet has filled it up with empty fields.
+    fn is_title(&self, record: &StringRecord) -> bool {
+        let has_one_field = record.iter().skip(1).all(|field| field.trim().is_empty());
+        (has_one_field && self.filled_width > 1) || record.len() + 1 < self.filled_width
+    }
+
     /// Chooses the delimiter that splits the most rows into the same number of fields. `usual` wins a tie.
-    fn best(text: &str, usual: u8) -> Self {
-        let shapes = [b'|', b';', b'\t', b','].into_iter().map(|delimiter| Self::of(text, delimiter));
+    fn best(body: Body<'_>, usual: u8) -> Self {
+        let shapes = [b'|', b';', b'\t', b','].into_iter().map(|delimiter| Self::of(body, delimiter));
         let best = shapes.max_by_key(|it| (it.width > 1, it.rows, it.width, it.delimiter == usual));
-        best.unwrap_or_else(|| Self::of(text, usual))
+        best.unwrap_or_else(|| Self::of(body, usual))
     }
 }
 
-/// Separates the comments at the top from the table. Also returns the delimiter if a spreadsheet's line `sep=` names it.
-fn without_preamble(mut text: &str) -> (&str, Option<u8>) {
+/// Separates the comments at the top from the table.
+fn without_preamble(mut text: &str) -> Body<'_> {
     let mut delimiter = None;
+    let mut has_comments = false;
     while let Some((line, rest)) = text.split_once('\n') {
         match line.trim_end_matches('\r').trim_matches('"').as_bytes() {
             [b's', b'e', b'p', b'=', named] => delimiter = Some(*named),
             // A header may begin with `#` too, as in `#,name` or `#id,name`.
-            [b'#', b' ' | b'#', ..] if !is_header_of(line, rest) => {}
-            [] | [b'#'] => {}
+            [b'#', b' ' | b'#', ..] if !is_header_of(line, rest) => has_comments = true,
+            [b'#'] => has_comments = true,
+            [] => {}
             _ => break,
         }
         text = rest;
     }
-    (text, delimiter)
+    Body { text, delimiter, has_comments }
 }
 
 /// Whether a comment names the columns: the next line has as many fields, and cannot be a header itself.
@@ -80,38 +104,51 @@ fn is_header_of(line: &str, rest: &str) -> bool {
 
 /// `usual` is the delimiter that the file's name suggests.
 pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread> {
-    let (text, named) = without_preamble(file.text);
-    let text = if file.is_whole { text } else { text.rfind(['\n', '\r']).map_or("", |end| &text[..end]) };
-    let shape = named.map_or_else(|| Shape::best(text, usual), |delimiter| Shape::of(text, delimiter));
-    // A title above the table has fewer fields than the table.
-    let mut rows = records(text, shape.delimiter).skip_while(|record| record.len() < shape.filled_width);
-    let Some(first) = rows.next() else {
+    let mut body = without_preamble(file.text);
+    let preamble_bytes = file.text.len() - body.text.len();
+    if !file.is_whole {
+        body.text = body.text.rfind(['\n', '\r']).map_or("", |end| &body.text[..end]);
+    }
+    let shape = body.delimiter.map_or_else(|| Shape::best(body, usual), |delimiter| Shape::of(body, delimiter));
+    let titles = body.records(shape.delimiter).take(SHAPE_ROWS).position(|record| !shape.is_title(&record));
+    let mut rows = body.records(shape.delimiter).skip(titles.unwrap_or(0));
+    let Some(mut first) = rows.next() else {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     };
+    let start = preamble_bytes + first.position().map_or(0, |position| position.byte() as usize);
+    if first.len() + 1 == shape.filled_width {
+        // R gives the column with the names of the rows no field in the header.
+        first = std::iter::once("").chain(&first).collect();
+    }
     if first.len() > MAX_COLUMNS {
         return Err(too_many_columns());
     }
     let mut types = vec![NULL; first.len()];
     let mut count = 0;
+    let mut ends_in_lines = false;
     for record in rows {
+        ends_in_lines = record.iter().next_back().is_some_and(|field| field.trim_end().contains('\n'));
         if count < TYPE_ROWS {
             widen(&mut types, &record);
         }
         count += 1;
+    }
+    if file.is_whole && ends_in_lines && !body.text.trim_end().ends_with('"') {
+        return Err(Unread::invalid("one of its quotation marks is never closed"));
     }
     let has_header = is_header(&first, &types);
     if !has_header {
         widen(&mut types, &first);
         count += 1;
     }
-    let start = file.text.len() - without_preamble(file.text).0.len();
-    let start = start + first.position().map_or(0, |position| position.byte() as usize);
     let blank = file.text[start..].len() - file.text[start..].trim_start_matches(['\r', '\n']).len();
     let dialect = Dialect {
         delimiter: shape.delimiter.into(),
         encoding: file.encoding.map(str::to_owned),
         skipped_lines: file.text[..start + blank].matches('\n').count() as u64,
         has_header,
+        has_trailing_delimiter: shape.width > first.len(),
+        has_comments: body.has_comments && body.text.contains("\n#") && !first[0].starts_with('#'),
     };
     let names = names(first.iter().map(|name| if has_header { name.trim() } else { "" }).collect());
     let columns = names.into_iter().zip(types).map(|(name, data_type)| Column::new(name, data_type)).collect();
@@ -127,6 +164,9 @@ fn widen(types: &mut [&'static str], record: &StringRecord) {
 /// Whether the first row names the columns. It does if one of its fields is text where the other rows have numbers or
 /// times. If they have only text, it does unless it holds something that no column is called.
 fn is_header(first: &StringRecord, types: &[&str]) -> bool {
+    if names_years(first) {
+        return true;
+    }
     let typed = first.iter().zip(types).filter(|(_, known)| !matches!(**known, STRING | NULL));
     let mut typed = typed.map(|(field, known)| (text_type(field), *known)).peekable();
     if typed.peek().is_some() {
@@ -134,12 +174,21 @@ fn is_header(first: &StringRecord, types: &[&str]) -> bool {
         let has_unnamed_index = first.get(0) == Some("") && types[0] == "int64";
         return has_unnamed_index || typed.any(|(own, known)| wider(own, known) == STRING);
     }
-    let is_address =
-        |field: &str| field.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'));
-    let has_value = first.iter().any(|field| is_address(field) || field.contains("://") || field.len() > 200);
+    // Dates, amounts and telephone numbers have many spellings that count as text.
+    let is_digits = |field: &str| field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic);
+    let has_value = first.iter().any(|field| is_no_name(field) || is_digits(field));
     let is_only_row = types.iter().all(|known| *known == NULL);
     let has_number = first.iter().any(|field| !matches!(text_type(field), STRING | NULL));
     !(has_value || (is_only_row && has_number))
+}
+
+/// Whether the only numbers of a row are two or more successive years, as in the header of a table of statistics.
+fn names_years(row: &StringRecord) -> bool {
+    let numbers = row.iter().filter(|field| !matches!(text_type(field), STRING | NULL));
+    let year = |field: &str| field.trim().parse::<u16>().ok().filter(|year| (1800..2200).contains(year));
+    let years: Vec<u16> = numbers.map(year).collect::<Option<_>>().unwrap_or_default();
+    let is_successive = years.windows(2).all(|pair| pair[0].abs_diff(pair[1]) == 1);
+    years.len() > 1 && is_successive && !row.iter().any(is_no_name)
 }
 
 /// Numbers the columns that have no name, and those whose name is taken.

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::header::{Header, Rows};
 use super::text::Text;
-use super::values::{NULL, STRING, text_type, wider};
+use super::values::{NULL, STRING, is_no_name, text_type, wider};
 use crate::error::Unread;
 
 /// How many rows decide the columns and their types.
@@ -15,7 +15,13 @@ const TYPE_ROWS: u64 = 20_480;
 /// Objects with more keys than this are maps, and the keys of a map are values. DuckDB has the same limit.
 const MAX_KEYS: usize = 200;
 
+/// The reason for skipping a table that is one array, as pandas writes it with `orient="records"`.
+pub(super) const IS_ARRAY: &str = "it is one JSON array, and only JSON Lines are read";
+
 pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
+    if file.text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('{')) {
+        return Err(Unread::invalid(IS_ARRAY));
+    }
     let text = if file.is_whole { file.text } else { file.text.rfind('\n').map_or("", |end| &file.text[..end]) };
     // The position and the type of each key.
     let mut keys: BTreeMap<String, (usize, &str)> = BTreeMap::new();
@@ -41,7 +47,8 @@ pub(super) fn parse(file: &Text<'_>) -> Result<Option<Header>, Unread> {
     if count == 0 {
         return if file.is_whole { Ok(None) } else { Err(Unread::invalid("its first line is too long")) };
     }
-    let is_map = keys.len() > MAX_KEYS && fields * 10 < keys.len() * count.min(TYPE_ROWS) as usize;
+    let is_sparse = keys.len() > MAX_KEYS && fields * 10 < keys.len() * count.min(TYPE_ROWS) as usize;
+    let is_map = is_sparse || keys.keys().any(|key| is_no_name(key));
     let mut keys: Vec<_> = keys.into_iter().collect();
     keys.sort_by_key(|(_, (position, _))| *position);
     let columns = keys.into_iter().map(|(name, (_, data_type))| Column::new(name, data_type));

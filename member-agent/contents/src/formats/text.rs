@@ -38,12 +38,20 @@ pub(super) fn read(
         return Err(Unread::invalid("it is not text"));
     } else if text.starts_with("version https://git-lfs.github.com/") {
         return Err(Unread::invalid("it is a pointer of Git LFS, and not the file itself"));
+    } else if is_web_page(&text) {
+        return Err(Unread::invalid("it is HTML or XML, perhaps the error page of a download"));
     }
     let Some(header) = parse(&Text { text: &text, is_whole: consumed == file.size(), encoding })? else {
         return Ok(None);
     };
     let rows = Rows::extrapolate(header.rows.count().unwrap_or(0), consumed, file.size());
     Ok(Some(Header { rows, ..header }))
+}
+
+fn is_web_page(text: &str) -> bool {
+    let start = text.trim_start();
+    let begins_with = |tag: &str| start.get(..tag.len()).is_some_and(|own| own.eq_ignore_ascii_case(tag));
+    ["<!doctype", "<html", "<?xml"].into_iter().any(begins_with)
 }
 
 /// Decompresses the beginning of a file if it is compressed, whatever its name says. Also returns how many bytes of the
@@ -61,6 +69,9 @@ fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unrea
             let mut decoder = zstd::Decoder::with_buffer(&mut rest).map_err(damaged)?;
             decoder.window_log_max(MAX_WINDOW_LOG).map_err(damaged)?;
             Box::new(decoder)
+        }
+        [b'P', b'K', 3, 4, ..] => {
+            return Err(Unread::invalid("it is a ZIP archive or a workbook, and those are not read"));
         }
         _ => return Ok((head.into(), head.len() as u64)),
     };

@@ -40,3 +40,9 @@ pub(crate) fn wider<'a>(one: &'a str, other: &'a str) -> &'a str {
         _ => STRING,
     }
 }
+
+/// Whether a text is something that no column is called, and so must be a value.
+pub(super) fn is_no_name(text: &str) -> bool {
+    let is_address = text.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'));
+    is_address || text.contains("://") || text.len() > 200
+}

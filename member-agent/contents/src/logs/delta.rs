@@ -184,7 +184,7 @@ impl Replay {
         let rows = self.rows.filter(|_| self.is_complete);
         let has_partitions = self.is_complete && !metadata.partition_columns.is_empty();
         let note = match (self.is_complete, rows) {
-            (false, _) => "its log is too long to count the live rows",
+            (false, _) => "its log is too long or has gaps, so the live rows are not counted",
             (true, None) => "its log does not tell how many rows are live",
             (true, Some(_)) => "",
         };

@@ -16,11 +16,15 @@ use crate::source::Sources;
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     newest: Option<(u64, (RelativePath, File))>,
+    /// The file with the latest time. A table that was dropped and created again counts from the beginning.
+    last_written: Option<(RelativePath, File)>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 struct Metadata {
+    table_uuid: Option<String>,
+    last_updated_ms: i64,
     /// Format version 1 may have only this schema.
     schema: Value,
     schemas: Vec<Value>,
@@ -55,13 +59,32 @@ impl Log {
         if self.newest.as_ref().is_none_or(is_newer) {
             self.newest = Some((number, (path.clone(), file)));
         }
+        if self.last_written.as_ref().is_none_or(|(_, other)| file.mtime_ns >= other.mtime_ns) {
+            self.last_written = Some((path.clone(), file));
+        }
     }
 
     pub fn read(&self, sources: &Sources) -> Result<Table, Unread> {
-        let damaged = || Unread::invalid("its newest Iceberg metadata is damaged");
         let (_, newest) = self.newest.as_ref().ok_or_else(damaged)?;
         let _exclusive = exclusively();
-        let mut json = Vec::from(whole_file::read(sources, newest)?);
+        let mut metadata = Metadata::read(sources, newest)?;
+        if let Some(file) = self.last_written.as_ref().filter(|(path, _)| *path != newest.0) {
+            let other = Metadata::read(sources, file)?;
+            if other.table_uuid != metadata.table_uuid && other.last_updated_ms > metadata.last_updated_ms {
+                metadata = other;
+            }
+        }
+        Some(metadata.table()).filter(|table| !table.columns.is_empty()).ok_or_else(damaged)
+    }
+}
+
+fn damaged() -> Unread {
+    Unread::invalid("its newest Iceberg metadata is damaged")
+}
+
+impl Metadata {
+    fn read(sources: &Sources, file: &(RelativePath, File)) -> Result<Self, Unread> {
+        let mut json = Vec::from(whole_file::read(sources, file)?);
         if json.starts_with(&[0x1f, 0x8b]) {
             let compressed = std::mem::take(&mut json);
             let mut decoder = flate2::read::MultiGzDecoder::new(&compressed[..]).take(MAX_HEADER_BYTES + 1);
@@ -69,12 +92,9 @@ impl Log {
                 return Err(whole_file::too_large());
             }
         }
-        let metadata: Metadata = serde_json::from_slice(&json).map_err(|_| damaged())?;
-        Some(metadata.table()).filter(|table| !table.columns.is_empty()).ok_or_else(damaged)
+        serde_json::from_slice(&json).map_err(|_| damaged())
     }
-}
 
-impl Metadata {
     fn table(&self) -> Table {
         let schema = self.schemas.iter().find(|schema| schema["schema-id"].as_i64() == self.current_schema_id);
         let spec = self.partition_specs.iter().find(|spec| spec["spec-id"].as_i64() == self.default_spec_id);

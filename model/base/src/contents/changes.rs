@@ -41,13 +41,15 @@ pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
 /// The old table that has become `table`. A table's path changes when files join it or part from it, so without a table
 /// of the same path, the most similar one of those that have gone from the same tree is taken.
 fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&'a Table> {
-    if let Some(same) = old.tables.iter().find(|before| before.path == table.path) {
+    let of_format = |other: &&Table| other.format == table.format;
+    if let Some(same) = old.tables.iter().filter(of_format).find(|before| before.path == table.path) {
         return Some(same);
     }
     let names: BTreeSet<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     let shared = |before: &Table| before.columns.iter().filter(|column| names.contains(column.name.as_str())).count();
-    let has_gone = |before: &&Table| new.tables.iter().all(|other| other.path != before.path);
-    let related = old.tables.iter().filter(|before| is_within(table, before) || is_within(before, table));
+    let has_gone = |before: &&Table| new.tables.iter().filter(of_format).all(|other| other.path != before.path);
+    let related =
+        old.tables.iter().filter(of_format).filter(|before| is_within(table, before) || is_within(before, table));
     related.filter(has_gone).max_by_key(|before| shared(before)).filter(|before| shared(before) > 0)
 }
 
@@ -88,17 +90,20 @@ mod tests {
             let mut words = text.split(' ');
             let path = words.next().unwrap().to_owned();
             let columns = words.map(|word| word.split_once(':').unwrap()).map(|(name, of)| Column::new(name, of));
-            Table { path, columns: columns.collect(), ..Table::default() }
+            let format = if text.contains(":parquet") { "parquet" } else { "csv" }.to_owned();
+            Table { path, format, columns: columns.collect(), ..Table::default() }
         };
         Contents { tables: tables.iter().map(table).collect(), ..Contents::default() }
     }
 
     #[test]
     fn a_table_is_compared_with_the_one_that_it_has_come_from() {
-        let cases: [(&[&str], &[&str], &[&str]); 5] = [
+        let cases: [(&[&str], &[&str], &[&str]); 6] = [
             (&["a.csv x:int y:int"], &["a.csv x:text z:int"], &["a.csv x int>text", "a.csv z >int", "a.csv y int>"]),
             // A second file makes the directory the table.
             (&["d/a.csv x:int"], &["d x:int"], &[]),
+            // The directory's path passes to the table of another format.
+            (&["d x:parquet", "d/*.csv y:int"], &["d/a.parquet x:parquet", "d y:int"], &[]),
             // One file of a table loses a column.
             (&["d x:int y:int"], &["d/a.csv x:int y:int", "d/b.csv x:int"], &["d/b.csv y int>"]),
             (&["a.csv x:int"], &["a.csv x:int", "b.csv x:int z:int"], &["b.csv x >int", "b.csv z >int"]),

@@ -37,6 +37,8 @@ fn csv_options(dialect: &Dialect) -> String {
         (dialect.delimiter != ',').then(|| format!(", sep={}", literal(&dialect.delimiter.to_string()))),
         dialect.encoding.as_deref().map(|encoding| format!(", encoding={}", literal(encoding))),
         (dialect.skipped_lines > 0).then(|| format!(", skiprows={}", dialect.skipped_lines)),
+        dialect.has_comments.then(|| ", comment=\"#\"".to_owned()),
+        dialect.has_trailing_delimiter.then(|| ", index_col=False".to_owned()),
         (!dialect.has_header).then(|| ", header=None".to_owned()),
     ];
     options.into_iter().flatten().collect()
