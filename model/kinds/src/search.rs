@@ -120,12 +120,22 @@ pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, Stri
     texts.extend(versions.flat_map(|version| &version.tags).map(|tag| (Field::Tag, tag.clone())));
     for table in contents.iter().flat_map(|contents| &contents.tables) {
         texts.push((Field::Table, table.path.clone()));
-        texts.extend(table.columns.iter().map(|column| (Field::Column, column.name.clone())));
+        for column in &table.columns {
+            texts.push((Field::Column, column.name.clone()));
+            texts
+                .extend(member_names(&column.data_type).map(|name| (Field::Column, format!("{}.{name}", column.name))));
+        }
     }
     texts.extend(contents.and_then(|it| it.readme.as_ref()).map(|readme| (Field::Readme, readme.text.clone())));
     texts.sort();
     texts.dedup();
     texts
+}
+
+/// The names of the fields in a type such as `list<item: struct<email: string, age: int8>>`.
+fn member_names(data_type: &str) -> impl Iterator<Item = &str> {
+    let members = data_type.split(['<', ',']).filter_map(|member| Some(member.split_once(": ")?.0.trim()));
+    members.filter(|name| !matches!(*name, "item" | "element"))
 }
 
 /// One word of a query: its folded parts between the wildcards.
@@ -188,6 +198,12 @@ pub struct Match {
     pub text: String,
 }
 
+/// A word without the quotes around it and the comma after it, unless it consists of them.
+fn without_punctuation(word: &str) -> &str {
+    let bare = word.trim_matches(['"', '\'', '`', '“', '”', ',', ';']);
+    if bare.is_empty() { word } else { bare }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Query(Vec<Word>);
 
@@ -195,13 +211,16 @@ impl Query {
     #[must_use]
     pub fn new(text: &str) -> Self {
         let word = |text: &str| Word(text.split('*').filter(|part| !part.is_empty()).map(str::to_owned).collect());
-        Self(fold(text).split_whitespace().map(word).collect())
+        Self(fold(text).split_whitespace().map(without_punctuation).map(word).collect())
     }
 
     /// The query for files. Their paths have no slash at the beginning.
     #[must_use]
     pub fn for_files(text: &str) -> Self {
-        Self::new(&Vec::from_iter(text.split_whitespace().map(|word| word.trim_start_matches('/'))).join(" "))
+        Self::new(
+            &Vec::from_iter(text.split_whitespace().map(|word| word.trim_start_matches("./").trim_start_matches('/')))
+                .join(" "),
+        )
     }
 
     #[must_use]
@@ -325,11 +344,18 @@ mod tests {
             ("SOCIÉTÉ", "socie\u{301}te\u{301}"),
             ("strasse lodz", "Łódź, Straße"),
             ("c*t", "ＣＡＴ"),
+            ("\"prix\", societe", "Prix par société"),
         ] {
             assert!(rank(query, Field::Description, text).is_some(), "{query}");
         }
         assert_eq!(rank("t*c", Field::Description, "cat"), None);
         assert_eq!(rank("analytics", Field::FullName, "analytics/orders"), None);
+    }
+
+    #[test]
+    fn the_fields_of_a_nested_column_are_found() {
+        let names = member_names("list<item: struct<email: string, at: timestamp[ms, tz=+02:00]>>");
+        assert_eq!(Vec::from_iter(names), ["email", "at"]);
     }
 
     #[test]

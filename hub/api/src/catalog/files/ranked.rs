@@ -135,7 +135,8 @@ impl Searcher<'_> {
             }
         }
         rows.sort_by_cached_key(|row| (Reverse(quality(row)), file_name(row).len()));
-        if let Ok(digest) = text.to_ascii_lowercase().parse::<Digest>() {
+        // In a line of `b3sum`, the file's name follows its digest.
+        if let Ok(digest) = text.split_whitespace().next().unwrap_or(text).to_ascii_lowercase().parse::<Digest>() {
             let mut conditions = self.conditions();
             conditions.0.push(Condition {
                 column: "digest",
