@@ -203,6 +203,8 @@ impl Report<'_> {
         }
         self.recorded.inputs.extend(inputs.iter().map(ToString::to_string));
         self.recorded.unmatched.extend(others.iter().cloned());
+        let unknown = others.iter().filter(|place| place.starts_with("fluvial://")).take(MAX_INPUTS);
+        self.recorded.warnings.extend(unknown.map(|place| format!("the input {place} is nothing that you may see")));
         let omitted = inputs.len().saturating_sub(MAX_INPUTS) + others.len().saturating_sub(MAX_INPUTS);
         others.truncate(MAX_INPUTS);
         if omitted > 0 {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -108,9 +109,25 @@ pub fn containing_uris(location: &str) -> Vec<String> {
         scheme => scheme,
     };
     let Some(backend) = backends::find(scheme) else { return Vec::new() };
-    let prefixes = rest.match_indices('/').map(|(at, _)| &rest[..at]).chain([rest]).filter(|it| !it.is_empty());
+    // Spark escapes a space in a path, and Airflow does not.
+    let paths = BTreeSet::from([rest, &percent_decode_str(rest).decode_utf8_lossy()].map(without_dots));
+    let prefixes = paths.iter().flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]).chain([&**path]));
     let schemes = || backend.aliases.iter().chain([&backend.scheme]);
-    prefixes.flat_map(|prefix| schemes().map(move |scheme| format!("{scheme}://{prefix}"))).collect()
+    let uris = |prefix| schemes().map(move |scheme| format!("{scheme}://{prefix}"));
+    prefixes.filter(|prefix| !prefix.is_empty()).flat_map(uris).collect()
+}
+
+/// Resolves `.` and `..` in a path that begins with its bucket, or with a slash.
+fn without_dots(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "." => {}
+            ".." => names.truncate(names.len().saturating_sub(1).max(1)),
+            name => names.push(name),
+        }
+    }
+    names.join("/")
 }
 
 /// What the events of one run have said so far. Each event may name only some of the inputs and outputs.
@@ -211,12 +228,12 @@ pub fn record(
     Ok(())
 }
 
-/// Records the waiting runs whose output has been scanned. A failed run that has changed nothing has made no version.
+/// Records the waiting runs whose output has been scanned. A run that has changed nothing has made no version.
 pub fn record_scanned(status: &mut DatasetStatus) {
     let Some(number) = status.version_at_sources().map(|version| version.number) else { return };
     let listed = status.scan.listed_changes;
     for ReportedRun { run, .. } in Vec::from_iter(status.reported_runs.extract_if(.., |it| it.awaited_scan <= listed)) {
-        if !run.failed || run.start_version != Some(number) {
+        if run.start_version != Some(number) {
             add_producer(status, number, &run);
         }
     }
@@ -253,5 +270,7 @@ mod tests {
             ["s3://lake", "s3a://lake/trips", "s3://lake/trips/day=1"].iter().all(|it| uris.contains(&(*it).into()))
         );
         assert!(!uris.contains(&"s3://lake/trip".into()) && containing_uris("postgres://db/orders").is_empty());
+        let uris = containing_uris("file:///data/old/../new%20data/a");
+        assert!(uris.contains(&"file:///data/new data".into()) && !uris.contains(&"file:///data/old".into()));
     }
 }
