@@ -8,6 +8,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::Extensions;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
+use fluvial_model::kinds::Dataset;
 use fluvial_model::manifest::{
     Aspect, BlockHash, Change, Difference, Entry, Item, ReadError, RelativePath, Renames, Root, diff as diff_trees,
     empty_tree, list as list_tree, lookup, walk,
@@ -175,6 +176,7 @@ pub(super) async fn diff(
         comparable_version(&state.objects, &dataset, Some(&query.from), &extensions).await?
     };
     let to = comparable_version(&state.objects, &dataset, query.to.as_deref(), &extensions).await?;
+    let [from, to] = [from, to].map(|root| with_digests(&dataset, root).unwrap_or(root));
     let stored = state.blocks.getter();
     let get = move |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { stored(hash) };
     let (compared, known) = tokio::sync::oneshot::channel();
@@ -186,6 +188,12 @@ pub(super) async fn diff(
     let lines = lines.await?;
     let compared = if known.await == Ok(true) { "contents" } else { "metadata" };
     Ok(([("fluvial-compared", compared)], lines).into_response())
+}
+
+/// The manifest of the same version in which every file has a digest, if there is one.
+fn with_digests(dataset: &Dataset, root: Root) -> Option<Root> {
+    let known = dataset.status.as_ref()?.version_of(&root.to_string())?.digests();
+    known.root.parse().ok().filter(|_| known.missing == 0)
 }
 
 /// Streams the JSON lines that `work` sends from a blocking thread. Sending returns false once the client has

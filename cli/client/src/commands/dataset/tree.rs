@@ -334,7 +334,8 @@ async fn print_diff(client: &Client, arguments: &Diff) -> Result<bool> {
     let response = client::open(client, Call { method: Method::GET, path: &url, content: None, accept: "*/*" }).await?;
     if response.headers().get("fluvial-compared").is_some_and(|compared| compared == "metadata") {
         eprintln!(
-            "note: contents were not compared, only names, sizes, times and modes: a version has digests once it is migrated"
+            "note: contents were not compared, only names, sizes, times and modes: a version has digests once it is copied, \
+             or after `fluvial dataset rescan {name} --digests`"
         );
     }
     let mut differs = false;
