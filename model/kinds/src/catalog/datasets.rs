@@ -14,7 +14,7 @@ use crate::uri::redacted;
 table! {
     DATASETS = "datasets", "The datasets, with the totals of their current versions.",
     rows: [Rows::DATASET.named("name")],
-    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [lacks_digests, namespace, name], [earlier_uids]],
+    indexes: [[namespace, name], [name], [phase, total_bytes], [at_risk], [checked_at], [changed_at], [lacks_digests, namespace, name], [earlier_uids]],
     fn dataset_row(dataset: &Dataset, meta: &ObjectMeta, status: &DatasetStatus, redundancy: &Redundancy) {
         namespace: Text "The dataset's namespace." = &meta.namespace;
         name: Text "Its name." = &meta.name;

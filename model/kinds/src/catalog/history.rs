@@ -76,6 +76,8 @@ table! {
             or "SELECT CASE WHEN EXISTS (SELECT 1 FROM datasets d WHERE d.namespace = t.input_namespace \
                 AND d.name = t.input_dataset AND d.uid = t.input_uid) THEN 0 ELSE NOT EXISTS (SELECT 1 FROM datasets d \
                 WHERE d.earlier_uids > '' AND instr(d.earlier_uids, t.input_uid) > 0) END";
+        input_renamed_to: Text "The input's name now, if it was renamed after the job." = None::<&str>,
+            or "SELECT d.name FROM datasets d WHERE d.earlier_uids > '' AND instr(d.earlier_uids, t.input_uid) > 0";
         failed: Integer "1 if the job has failed or was cancelled." = job.has_failed;
         reported: Integer "1 if a client has reported the run, and Fluvial has not seen it."
             = job.record.is_some_and(|(record, _)| record.reported);
