@@ -389,7 +389,9 @@ fn the_catalog_guide_answers_its_fifteen_questions() {
         "for name in customers events old-export; do until fluvial describe $name | grep 'Table:'; do :; done; done\n";
     assert_eq!(blocks.len(), answers.len());
     for (question, patterns) in blocks.iter().zip(answers) {
-        script += &format!("{{\n{question}}} > answer\ncat answer\n");
+        // A query prints JSON into a file, and a table in a terminal.
+        let question = format!("\n{question}").replace("\nfluvial query", "\nfluvial query -o table");
+        script += &format!("{{{question}}} > answer\ncat answer\n");
         script.extend(patterns.iter().map(|pattern| format!("grep -E -e '{pattern}' answer\n")));
     }
     run(script + &stop, &[]);

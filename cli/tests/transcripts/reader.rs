@@ -19,9 +19,10 @@ const DEADLINE: &str = "120";
 
 /// What differs from run to run, and what stands for it in a transcript. Each replacement is as wide as what it
 /// replaces, or ends its line, so that tables stay aligned.
-const BY_CHANCE: [(&str, &str); 12] = [
+const BY_CHANCE: [(&str, &str); 13] = [
     // Progress and reasons for waiting reach a log only if the machine is slow.
     (r"(?m)^(waiting|Preparing|Comparing|Copying|Executing|Finishing)\b.*\n(    \S.*\n)*", ""),
+    (r"(?m)^Tables: +the tables of version \d+ are being read.*\n", ""),
     (r" in [\d.]+ (s|min)\b", " in 0.2 s"),
     (r"\d min ago  ", "just now   "),
     (r"\d min ago", "just now"),

@@ -131,7 +131,11 @@ impl ObjectMeta {
     /// Whom to ask about the object: the annotation [`OWNER`], or else its creator.
     #[must_use]
     pub fn owner(&self) -> Option<&str> {
-        self.annotations.get(OWNER).map(String::as_str).filter(|owner| !owner.is_empty()).or_else(|| self.creator())
+        self.annotations
+            .get(OWNER)
+            .map(String::as_str)
+            .filter(|owner| !owner.trim().is_empty())
+            .or_else(|| self.creator())
     }
 
     /// Whether the object counts as an administrator's. `None` if it was created before the hub recorded this.

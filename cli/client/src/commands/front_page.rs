@@ -84,12 +84,12 @@ fn tables(contents: &Contents, name: &str) -> Vec<Line> {
     for skipped in contents.skipped.iter().take(SKIPPED) {
         lines.push(Line {
             tone: Tone::Warning,
-            ..Line::fact("Not read", &format!("{}: {}", skipped.path, skipped.reason))
+            ..Line::fact("Not read", &format!("{}: {}", shown_path(&skipped.path), skipped.reason))
         });
     }
     if contents.skipped_files > SKIPPED as u64 {
         let more = output::count(contents.skipped_files - SKIPPED as u64, "more file was", "more files were");
-        lines.push(faint(&format!("{more} not read; the dataset's web page lists them")));
+        lines.push(faint(&format!("{more} not read; the dataset's web page and `about()` in Python list them")));
     }
     lines
 }

@@ -59,7 +59,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let rows = |list: &str| answer[list].as_array().map_or(&[][..], Vec::as_slice);
     for (more, what) in [("moreDatasets", "datasets"), ("moreFiles", "files")] {
         if answer[more] == true {
-            eprintln!("more than {limit} {what} match: raise --limit, or search for a longer text");
+            eprintln!("more {what} match than the {limit} shown: raise --limit, or search for a longer text");
         }
     }
     rows("warnings").iter().for_each(|warning| eprintln!("warning: {}", output::cell(warning)));

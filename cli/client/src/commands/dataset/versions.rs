@@ -294,7 +294,7 @@ fn lineage_text(name: &str, lineage: &Lineage) -> String {
         ]
     };
     let section = |title: &str, runs: &[Run]| match runs {
-        [] => format!("{title} {subject}: no job is recorded\n"),
+        [] => format!("{title} {subject}: no job is recorded that you may see\n"),
         _ => {
             let headings = ["JOB", "READ", "WROTE", "CREATOR", "TIME"].map(str::to_owned);
             format!("{title} {subject}:\n{}", output::full_table(&headings, runs.iter().map(row).collect(), &[]))

@@ -2,6 +2,7 @@
 
 use fluvial_kinds::about::About;
 use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
+use fluvial_kinds::kinds::dataset::annotations::READ_CONTENTS;
 use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home, HomeState};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
@@ -16,7 +17,8 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
     let status = dataset.status.as_ref().unwrap_or(&unknown);
     let name = format!("{}{flag}", dataset.metadata.name);
     let mut lines = vec![Line::fact("Dataset", &dataset.metadata.name)];
-    lines.extend(dataset.metadata.annotations.get(DESCRIPTION).map(|text| Line::fact("About", text)));
+    let description = dataset.metadata.annotations.get(DESCRIPTION);
+    lines.extend(description.map(|text| Line::fact("About", &Vec::from_iter(text.lines()).join(" "))));
     for source in dataset.sources() {
         let patterns = [("only", &source.include), ("without", &source.exclude)];
         let patterns = patterns.iter().filter(|(_, all)| !all.is_empty());
@@ -32,6 +34,12 @@ pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> V
         );
     }
     lines.extend(about.iter().flat_map(|about| front_page::summary(about, &dataset.metadata.name, flag)));
+    if dataset.metadata.annotations.get(READ_CONTENTS).is_some_and(|value| value == "false") {
+        lines.push(Line::fact(
+            "Tables",
+            &format!("not read until `fluvial dataset annotate {name} --read-contents true`"),
+        ));
+    }
     lines.extend(status.homes.iter().map(|home| copy(dataset, status, home)));
     lines.extend(next_steps(dataset, status, flag));
     if status.homes.is_empty() {

@@ -31,6 +31,11 @@ pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result
     if let Some((kind, name)) = word.split_once('/') {
         return Ok((kind.to_owned(), name.to_owned()));
     }
+    if let Some((name, _)) = word.split_once('@') {
+        bail!(
+            "only the current version is described: use `fluvial describe {name}`, or `fluvial dataset versions {word}`"
+        );
+    }
     // A rule or a Storage often has the name of its dataset, whose summary mentions them.
     let likeliest: [&KindInfo; 5] = [&Dataset::INFO, &Storage::INFO, &Cluster::INFO, &CopyRule::INFO, &Placement::INFO];
     for info in likeliest.into_iter().chain(OPERATIONS).filter(|info| info.name_rule.problem(word).is_none()) {
