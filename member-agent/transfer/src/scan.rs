@@ -27,7 +27,7 @@ pub use self::carried::Digests;
 pub use self::copied::Copied;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{Detail, Tag};
-use crate::copy::tables::Tables;
+use crate::copy::state::tables::Tables;
 use crate::flow::{End, Flow, Limits, Step};
 use crate::hashing::digest::read_digest;
 use crate::records::listing::kept::Manifests;

@@ -6,11 +6,11 @@ use fluvial_base::manifest::RelativePath;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
-use super::listings::{listing_file, remove_listings};
-use super::spool::clear_spool;
 use crate::backend::local::blocking;
 use crate::backend::objects::Objects;
 use crate::backend::{Detail, StorageBackend, TargetState, raw_keys};
+use crate::copy::state::listings::{listing_file, remove_listings};
+use crate::copy::write::spool::clear_spool;
 use crate::gate::Permit;
 use crate::records::journal::Stage;
 use crate::records::listing::{Listing, OpenMount, Rows};

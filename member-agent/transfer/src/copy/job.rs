@@ -70,20 +70,20 @@ impl Mode {
         matches!(self, Self::Mirror { .. } | Self::Check)
     }
 
-    pub(super) const fn removes_nothing(self) -> bool {
+    pub(crate) const fn removes_nothing(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { no_delete: true, .. }, .. })
     }
 
-    pub(super) const fn is_exact(self) -> bool {
+    pub(crate) const fn is_exact(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { delete_foreign: true, is_exact: true, .. }, .. })
     }
 
-    pub(super) const fn reports_lost(self) -> bool {
+    pub(crate) const fn reports_lost(self) -> bool {
         matches!(self, Self::Mirror { rules: MirrorRules { reports_lost: true, .. }, .. })
     }
 
     /// The rules of a mirror.
-    pub(super) const fn rules(self) -> Option<MirrorRules> {
+    pub(crate) const fn rules(self) -> Option<MirrorRules> {
         if let Self::Mirror { rules, .. } = self { Some(rules) } else { None }
     }
 }
@@ -210,26 +210,26 @@ impl CopyJob {
         if self.mode.is_in_place() { self.target.open_in_place() } else { self.target.open_target() }
     }
 
-    pub(super) fn limits(&self) -> Limits {
+    pub(crate) fn limits(&self) -> Limits {
         let Self { streams, part_size, .. } = *self;
         let memory = self.memory.unwrap_or(streams as u64 * part_size);
         Limits { streams, most_streams: self.adapts.then_some(MAX_STREAMS), memory, part_size }
     }
 
-    pub(super) fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.dry_run || (self.mode == Mode::Check && self.sources.is_empty())
     }
 
     /// Whether files that an earlier pass has verified are read again.
-    pub(super) fn rereads(&self) -> bool {
+    pub(crate) fn rereads(&self) -> bool {
         matches!(self.mode, Mode::Mirror { .. }) && (self.verify == Verify::ReadBack || self.rereads_source)
     }
 
-    pub(super) fn server(&self) -> String {
+    pub(crate) fn server(&self) -> String {
         self.target.options.get("endpoint").cloned().unwrap_or_default()
     }
 
-    pub(super) fn check(&self) -> Result<(), TransferError> {
+    pub(crate) fn check(&self) -> Result<(), TransferError> {
         let bad = |what: String| Err(TransferError::BadJob { what });
         if self.id.is_empty() {
             return bad("a job needs an id".to_owned());

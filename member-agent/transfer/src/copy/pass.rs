@@ -11,24 +11,40 @@ use fluvial_base::manifest::{Aspect, Built, Change, File, Item, RelativePath, Ro
 use fluvial_base::transfer::{Changes, Limit, Traffic};
 use tokio::task::JoinSet;
 
-use super::buffered::Buffered;
-use super::commits::{self, Commits};
-use super::file::{record_intents, spawn_copies};
 use super::job::{CopyContext, CopyJob, CopyReport, Mode, Verify};
-use super::listings::{listing_file, remove_listings};
 use super::progress::{Meter, Phase};
-use super::shared::{Listings, Run, Shared, settle_all};
-use super::spool::clear_spool;
+use super::remove;
 use super::succession::Succession;
-use super::tables::Tables;
-use super::times::Stopwatch;
-use super::top_modes::TopModes;
-use super::{
-    account, archived, directories, ends, foreign, foreign_in_tables, last_pass, live_tables, locks, obstacles, owners,
-    plan, removal, retained, sample, vacuum, verbatim, verify, version_keys, while_listing,
-};
+use super::while_listing;
 use crate::backend::local::blocking;
 use crate::backend::{Detail, StorageBackend};
+use crate::copy::attributes::locks;
+use crate::copy::attributes::owners;
+use crate::copy::list::ends;
+use crate::copy::list::last_pass;
+use crate::copy::list::live_tables;
+use crate::copy::list::times::Stopwatch;
+use crate::copy::list::top_modes::TopModes;
+use crate::copy::list::version_keys;
+use crate::copy::plan::foreign;
+use crate::copy::plan::foreign_in_tables;
+use crate::copy::plan::planner;
+use crate::copy::plan::retained;
+use crate::copy::plan::sample;
+use crate::copy::plan::vacuum;
+use crate::copy::prove::account;
+use crate::copy::prove::verify;
+use crate::copy::state::buffered::Buffered;
+use crate::copy::state::listings::{listing_file, remove_listings};
+use crate::copy::state::shared::{Listings, Run, Shared, settle_all};
+use crate::copy::state::tables::Tables;
+use crate::copy::state::verbatim;
+use crate::copy::write::archived;
+use crate::copy::write::commits::{self, Commits};
+use crate::copy::write::directories;
+use crate::copy::write::file::{record_intents, spawn_copies};
+use crate::copy::write::obstacles;
+use crate::copy::write::spool::clear_spool;
 use crate::error::NAMED_PATHS;
 use crate::flow::Step;
 use crate::gate::{Gate, Intent, Permit};
@@ -147,7 +163,7 @@ async fn make_plan(shared: &Arc<Shared>) -> Result<(Changes, Traffic), TransferE
         Box::pin(locks::check(shared)).await?;
     }
     Box::pin(verbatim::prepare(shared)).await?;
-    let (mut planned, traffic) = shared.blocking(plan::plan).await?;
+    let (mut planned, traffic) = shared.blocking(planner::plan).await?;
     planned.taken_over = planned.taken_over.saturating_sub(Box::pin(foreign::find_equal(shared)).await?);
     planned.replaced_foreign += Box::pin(foreign::find_changed(shared)).await?;
     Box::pin(vacuum::excuse(shared, &mut planned)).await?;
@@ -217,7 +233,7 @@ async fn plan_and_apply(
         } else {
             commits.wait_for_readers().await;
         }
-        removal::remove(shared, &permit, false).await?;
+        remove::remove(shared, &permit, false).await?;
         if !shared.tables.is_empty() {
             Box::pin(commits::write(shared, &commits.late_markers)).await?;
             files = shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?;
@@ -379,7 +395,7 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
         }
     }
     if !shared.steps.writes.page(None)?.is_empty() {
-        Box::pin(removal::remove_leftovers(shared)).await?;
+        Box::pin(remove::remove_leftovers(shared)).await?;
     }
     let rules = job.mode.rules();
     let mut removes_first = rules.is_none();
@@ -387,11 +403,11 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
         Box::pin(obstacles::probe(shared)).await?;
         removes_first = !obstacles::has_failures(shared).await?;
         if removes_first {
-            shared.blocking(removal::advance).await?;
+            shared.blocking(remove::advance).await?;
         }
     }
     if removes_first {
-        removal::remove(shared, permit, true).await?;
+        remove::remove(shared, permit, true).await?;
     }
     let is_new = match job.mode {
         Mode::Create | Mode::Continue => true,
@@ -414,7 +430,7 @@ async fn write(shared: &Arc<Shared>, permit: &Permit) -> Result<bool, TransferEr
         if obstacles::has_failures(shared).await? {
             obstacles::hold_back(shared).await?;
         } else {
-            removal::remove(shared, permit, true).await?;
+            remove::remove(shared, permit, true).await?;
             Box::pin(write_rows(shared, Some(true))).await?;
         }
     }

@@ -58,28 +58,28 @@ pub struct Progress {
 }
 
 /// The counters of one copy.
-pub(super) struct Meter {
+pub(crate) struct Meter {
     sender: watch::Sender<Progress>,
     clock: Clock,
     /// Bytes read from the source by this run.
-    pub(super) copied: AtomicU64,
-    pub(super) reused: AtomicU64,
-    pub(super) parts_reused: AtomicU64,
+    pub(crate) copied: AtomicU64,
+    pub(crate) reused: AtomicU64,
+    pub(crate) parts_reused: AtomicU64,
     /// The size of those parts.
     resumed: AtomicU64,
     /// Bytes copied server-side in this run.
-    pub(super) server_side: AtomicU64,
+    pub(crate) server_side: AtomicU64,
     /// Bytes taken from the previous copy by this run.
-    pub(super) unchanged: AtomicU64,
+    pub(crate) unchanged: AtomicU64,
     /// The size of the whole files that this run has written, including the chunks that a relay did not send.
-    pub(super) written: AtomicU64,
+    pub(crate) written: AtomicU64,
     /// Whether the totals are still growing, so that no time can be estimated.
     is_listing: AtomicBool,
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
 }
 
 impl Meter {
-    pub(super) fn new(sender: watch::Sender<Progress>, clock: Clock) -> Self {
+    pub(crate) fn new(sender: watch::Sender<Progress>, clock: Clock) -> Self {
         sender.send_replace(Progress::default());
         Self {
             sender,
@@ -96,30 +96,30 @@ impl Meter {
         }
     }
 
-    pub(super) fn phase(&self, phase: Phase) {
+    pub(crate) fn phase(&self, phase: Phase) {
         self.sender.send_modify(|progress| (progress.phase, progress.bottleneck) = (phase, None));
     }
 
-    pub(super) fn limited_by(&self, bottleneck: Option<Bottleneck>) {
+    pub(crate) fn limited_by(&self, bottleneck: Option<Bottleneck>) {
         self.sender.send_modify(|progress| {
             progress.bottleneck = if progress.phase == Phase::Copying { bottleneck } else { None }
         });
     }
 
-    pub(super) fn nodes(&self, nodes: Option<u32>) {
+    pub(crate) fn nodes(&self, nodes: Option<u32>) {
         self.sender.send_modify(|progress| progress.nodes = nodes);
     }
 
-    pub(super) fn found(&self, skipped: String) {
+    pub(crate) fn found(&self, skipped: String) {
         self.sender.send_modify(|progress| progress.skipped = skipped);
     }
 
-    pub(super) fn outage(&self, error: Option<String>) {
+    pub(crate) fn outage(&self, error: Option<String>) {
         self.sender.send_modify(|progress| progress.outage = error);
     }
 
     /// Resets the counters for a pass.
-    pub(super) fn start(&self, totals: Totals) {
+    pub(crate) fn start(&self, totals: Totals) {
         self.sender.send_modify(|progress| {
             progress.phase = Phase::Copying;
             (progress.files_done, progress.files_total) = (0, totals.files);
@@ -128,53 +128,53 @@ impl Meter {
     }
 
     /// Shows the totals of a listing whose files are being copied already.
-    pub(super) fn listed(&self, totals: Totals, has_ended: bool) {
+    pub(crate) fn listed(&self, totals: Totals, has_ended: bool) {
         self.is_listing.store(!has_ended, Ordering::Relaxed);
         self.sender.send_modify(|progress| (progress.files_total, progress.bytes_total) = (totals.files, totals.bytes));
     }
 
-    pub(super) fn reused(&self, files: u64, bytes: u64) {
+    pub(crate) fn reused(&self, files: u64, bytes: u64) {
         self.reused.fetch_add(bytes, Ordering::Relaxed);
         self.add(files, bytes);
     }
 
     /// Counts a part of an unfinished file that an earlier run has written.
-    pub(super) fn part_reused(&self, bytes: u64) {
+    pub(crate) fn part_reused(&self, bytes: u64) {
         self.parts_reused.fetch_add(1, Ordering::Relaxed);
         self.resumed.fetch_add(bytes, Ordering::Relaxed);
         self.reused(0, bytes);
     }
 
     /// How much less a relay has sent than this run has written. The parts of earlier runs are no saving.
-    pub(super) fn saved_by_relay(&self, wire_bytes: u64) -> u64 {
+    pub(crate) fn saved_by_relay(&self, wire_bytes: u64) -> u64 {
         self.written.load(Ordering::Relaxed).saturating_sub(self.resumed.load(Ordering::Relaxed) + wire_bytes)
     }
 
-    pub(super) fn copied(&self, bytes: u64) {
+    pub(crate) fn copied(&self, bytes: u64) {
         self.files_copied(0, bytes);
     }
 
-    pub(super) fn files_copied(&self, files: u64, bytes: u64) {
+    pub(crate) fn files_copied(&self, files: u64, bytes: u64) {
         self.copied.fetch_add(bytes, Ordering::Relaxed);
         self.add(files, bytes);
     }
 
-    pub(super) fn unchanged(&self, bytes: u64) {
+    pub(crate) fn unchanged(&self, bytes: u64) {
         self.unchanged.fetch_add(bytes, Ordering::Relaxed);
         self.add(0, bytes);
     }
 
-    pub(super) fn file_done(&self) {
+    pub(crate) fn file_done(&self) {
         self.add(1, 0);
     }
 
     /// Subtracts `bytes` from the total, for a listed file that turned out to be a symlink.
-    pub(super) fn less(&self, bytes: u64) {
+    pub(crate) fn less(&self, bytes: u64) {
         self.sender.send_modify(|progress| progress.bytes_total = progress.bytes_total.saturating_sub(bytes));
     }
 
     /// Subtracts `bytes` from the progress, because they have to be copied again.
-    pub(super) fn subtract_done(&self, bytes: u64) {
+    pub(crate) fn subtract_done(&self, bytes: u64) {
         self.sender.send_modify(|progress| progress.bytes_done = progress.bytes_done.saturating_sub(bytes));
     }
 

@@ -11,11 +11,11 @@ use fluvial_base::manifest::RelativePath;
 pub struct Restored(Arc<(RandomState, Mutex<HashSet<u64>>)>);
 
 impl Restored {
-    pub(super) fn has(&self, path: &RelativePath) -> bool {
+    pub(crate) fn has(&self, path: &RelativePath) -> bool {
         self.0.1.lock().unwrap_or_else(PoisonError::into_inner).contains(&self.0.0.hash_one(path))
     }
 
-    pub(super) fn add(&self, path: &RelativePath) {
+    pub(crate) fn add(&self, path: &RelativePath) {
         self.0.1.lock().unwrap_or_else(PoisonError::into_inner).insert(self.0.0.hash_one(path));
     }
 }

@@ -20,12 +20,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::buffered::STOP_LIMIT;
 use super::nodes::{
     CopiedFile, FileTask, LEASE, MAX_LEASES, Order, Outcome, PartTask, Reply, Settings, SourceFile, Task,
 };
-use super::shared::{hash, version};
 use crate::backend::{Attributes, Detail, StorageBackend, Tag, Written};
+use crate::copy::state::buffered::STOP_LIMIT;
+use crate::copy::state::shared::{hash, version};
 use crate::flow::{End, Flow, Limits, Load, Step};
 use crate::hashing::digest::part_value;
 use crate::records::listing::OpenMount;

@@ -12,7 +12,7 @@ use fluvial_base::manifest::RelativePath;
 use super::Scanner;
 use crate::TransferError;
 use crate::backend::local::blocking;
-use crate::copy::tables::{Tables, for_rows_below};
+use crate::copy::state::tables::{Tables, for_rows_below};
 use crate::records::listing::{Listed, Listing, PAGE};
 use crate::records::table_formats::{DELTA, Role};
 

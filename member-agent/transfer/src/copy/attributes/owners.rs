@@ -1,0 +1,159 @@
+//! Keeps the numeric owners of a mirror's entries, and the times of its directories and links.
+//!
+//! Manifests record none of these, so a version has the same root with and without them. A pass collects them right
+//! after its listing, and applies them last, when nothing changes the directories any more. An object store has no
+//! owners, so a copy there keeps them in one object, the [`table`].
+
+mod collected;
+mod table;
+
+use std::sync::Arc;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::{Entry, RelativePath};
+use nix::libc::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
+
+use crate::TransferError;
+use crate::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
+use crate::backend::{Reader, Tag, written_mode};
+use crate::copy::state::shared::Shared;
+use crate::records::journal::{Done, DoneFile};
+use crate::records::listing::{Listed, OpenMount};
+
+fn has_no_owners(backend: &dyn Reader) -> TransferError {
+    let what = format!("owners are kept only between folders, claims and buckets, which {} is not", backend.name());
+    TransferError::BadJob { what }
+}
+
+/// The calls that set the target's owners; `None` for an object store.
+fn setter(shared: &Shared) -> Result<Option<&dyn SetOwners>, TransferError> {
+    if !shared.target.capabilities().has_directories() {
+        return Ok(None);
+    }
+    shared.target.as_owners().and_then(Owners::as_writable).map(Some).ok_or_else(|| has_no_owners(&*shared.target))
+}
+
+/// Reads the owners of all listed entries. Fails if either end cannot have owners.
+pub(crate) async fn collect(shared: &Arc<Shared>) -> Result<(), TransferError> {
+    setter(shared)?;
+    collected::create(&shared.listing)?;
+    for (number, mount) in shared.sources.iter().enumerate() {
+        if !mount.backend.capabilities().has_directories() {
+            table::load(shared, mount).await?;
+            continue;
+        }
+        look_up(shared, mount, vec![mount.path.clone()]).await?;
+        let mut page = shared.listing.page(None)?;
+        while let Some(last) = page.last().map(|row| row.path.clone()) {
+            page.retain(|row| row.mount == number && row.path.strip_prefix(&mount.path).is_some());
+            for rows in page.chunks(BATCH) {
+                look_up(shared, mount, rows.iter().map(|row| row.path.clone()).collect()).await?;
+            }
+            page = shared.listing.page(Some(&last))?;
+        }
+    }
+    Ok(())
+}
+
+async fn look_up(shared: &Arc<Shared>, mount: &OpenMount, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+    let source = mount.backend.as_owners().ok_or_else(|| has_no_owners(&*mount.backend))?;
+    let below: Vec<_> = paths.iter().map(|path| mount.below(path)).collect();
+    let found = source.owners(&below).await?;
+    let rows: Vec<_> = paths.into_iter().zip(found).filter_map(|(path, found)| Some((path, found?))).collect();
+    shared.blocking(move |shared| collected::put(&shared.listing, &rows)).await
+}
+
+/// The ownership for an entry as it was copied; `None` if `found` is that of another entry. A live file may have been
+/// written since its owner was read, whereas a table must describe exactly this file.
+fn fitted(found: Ownership, entry: &Entry, is_live: bool) -> Option<Ownership> {
+    match (entry, found.mode & S_IFMT) {
+        (Entry::Directory { .. }, S_IFDIR) | (Entry::Symlink { .. }, S_IFLNK) => Some(found),
+        (Entry::File(file), S_IFREG) => {
+            let copied = Ownership {
+                mode: S_IFREG | written_mode(file.mode),
+                mtime_ns: file.mtime_ns,
+                size: file.size,
+                ..found
+            };
+            // Setuid and setgid are kept only for the very file that was seen with them and with this owner.
+            let is_same = copied == Ownership { mode: written_mode(found.mode), ..found };
+            if is_same { Some(found) } else { is_live.then_some(copied) }
+        }
+        _ => None,
+    }
+}
+
+/// The journal's record of a row, with the ownership that it is to have. `None` if the row was not copied, or is a
+/// directory that exists only because a source is mounted in it.
+fn wanted(shared: &Shared, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, TransferError> {
+    let reported = shared.listing.reported(&row.path)?;
+    if reported.is_some_and(|reason| reason.is_failure() || reason == FileReason::Vanished) {
+        return Ok(None);
+    }
+    let Some(done) = shared.journal.done_file(&shared.job.id, &row.path)? else { return Ok(None) };
+    let source = &shared.sources.get(row.mount).unwrap_or(&shared.sources[0]).backend;
+    let is_live = source.capabilities().has_directories();
+    match collected::get(&shared.listing, &row.path)?.and_then(|found| fitted(found, &done.entry, is_live)) {
+        Some(ownership) => Ok(Some((done, ownership))),
+        None if shared.sources.iter().any(|mount| mount.path.strip_prefix(&row.path).is_some()) => Ok(None),
+        None if is_live => {
+            Err(TransferError::Changed { backend: source.name().to_owned(), path: row.path.to_string() })
+        }
+        None => Err(TransferError::Incomplete {
+            what: format!(
+                "the files are copied, but {} has no owner for {:?}: it has only those of its last sync with --keep-owners",
+                source.name(),
+                row.path.as_str()
+            ),
+        }),
+    }
+}
+
+/// Gives the copied entries their owners, or writes the table.
+pub(crate) async fn apply(shared: &Arc<Shared>) -> Result<(), TransferError> {
+    let root = RelativePath::root();
+    let top = collected::get(&shared.listing, &root)?.filter(|top| top.mode & S_IFMT == S_IFDIR);
+    let Some(target) = setter(shared)? else {
+        return table::store(shared, top, |shared, row| Ok(wanted(shared, row)?.map(|(_, ownership)| ownership))).await;
+    };
+    let mut page = shared.listing.page(None)?;
+    while let Some(last) = page.last().map(|row| row.path.clone()) {
+        let of_page = move |shared: &Shared| page.iter().filter_map(|row| wanted(shared, row).transpose()).collect();
+        let entries: Vec<_> = shared.blocking(of_page).await?;
+        for batch in entries.chunks(BATCH) {
+            set(shared, target, batch).await?;
+        }
+        page = shared.listing.page(Some(&last))?;
+    }
+    if let Some(top) = top {
+        let any = Tag(String::new());
+        let done = DoneFile { path: root, entry: Entry::DIRECTORY, source_tag: any.clone(), target_tag: any };
+        set(shared, target, &[(done, top)]).await?;
+    }
+    shared.target.sync(&[]).await
+}
+
+/// Sets owners, and records the tags that result, so that the next pass finds the files unchanged.
+async fn set(
+    shared: &Arc<Shared>,
+    target: &dyn SetOwners,
+    entries: &[(DoneFile, Ownership)],
+) -> Result<(), TransferError> {
+    let change = |(done, ownership): &(DoneFile, Ownership)| OwnerChange {
+        path: done.path.clone(),
+        tag: done.target_tag.clone(),
+        ownership: *ownership,
+    };
+    let changes: Vec<_> = entries.iter().map(change).collect();
+    let tags = target.set_owners(&changes).await?;
+    let mut retagged = Vec::new();
+    for ((done, _), tag) in entries.iter().zip(tags) {
+        let changed =
+            || TransferError::Changed { backend: shared.target.name().to_owned(), path: done.path.to_string() };
+        let target_tag = tag.ok_or_else(changed)?;
+        if !done.entry.is_directory() && target_tag != done.target_tag {
+            retagged.push(Done::File(DoneFile { target_tag, ..done.clone() }));
+        }
+    }
+    shared.blocking(move |shared| shared.journal.record(&shared.job.id, &retagged)).await
+}

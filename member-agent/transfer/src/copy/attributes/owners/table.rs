@@ -1,0 +1,125 @@
+//! The object at the top of a copy that has the owners of its entries. Listings leave it out.
+//!
+//! It is compressed with zstd, with a checksum. Each line is a JSON array of a path and its [`Ownership`]. The empty
+//! path is the top directory.
+
+use std::fs::File as FsFile;
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::manifest::{Digest, File, RelativePath};
+
+use super::collected;
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::backend::owners::Ownership;
+use crate::backend::uploader::Uploader;
+use crate::backend::{Attributes, if_present, owners_table};
+use crate::copy::state::shared::Shared;
+use crate::records::listing::{Listed, OpenMount, PAGE, Rows};
+
+const READ_STEP: u64 = 4 << 20;
+/// Enough for the longest path in which every character is escaped.
+const MAX_LINE: u64 = 32 << 10;
+
+/// Returns the ownership of a row, if it has one.
+type Lookup = fn(&Shared, &Listed) -> Result<Option<Ownership>, TransferError>;
+
+fn scratch_failed(source: io::Error) -> TransferError {
+    TransferError::Blocks { op: "buffer the owners", file: owners_table().to_string(), source }
+}
+
+fn scratch(shared: &Shared) -> Result<FsFile, TransferError> {
+    tempfile::tempfile_in(shared.journal.file().parent().unwrap_or(Path::new("."))).map_err(scratch_failed)
+}
+
+/// Collects the owners in a source's table.
+pub(super) async fn load(shared: &Arc<Shared>, mount: &OpenMount) -> Result<(), TransferError> {
+    let path = owners_table();
+    let Some(found) = if_present(mount.backend.stat(&path).await)? else {
+        let what = format!("{} has no owners, because no sync with --keep-owners has written it", mount.backend.name());
+        return Err(TransferError::BadJob { what });
+    };
+    let size = found.entry.totals().bytes;
+    let file = Arc::new(scratch(shared)?);
+    for offset in (0..size).step_by(READ_STEP as usize) {
+        let data = mount.backend.read(&path, Some(&found.tag), offset, READ_STEP.min(size - offset)).await?;
+        let file = file.clone();
+        blocking(move || file.write_all_at(&data, offset).map_err(scratch_failed)).await?;
+    }
+    let mount = mount.clone();
+    shared.blocking(move |shared| decode(shared, &mount, &file)).await
+}
+
+fn decode(shared: &Shared, mount: &OpenMount, file: &FsFile) -> Result<(), TransferError> {
+    let damaged = |why: &dyn std::error::Error| TransferError::BadJob {
+        what: format!(
+            "{} in {} is damaged ({why}): sync to it with --keep-owners again",
+            owners_table(),
+            mount.backend.name()
+        ),
+    };
+    let mut lines = BufReader::new(zstd::Decoder::new(file).map_err(scratch_failed)?);
+    let mut rows = Vec::new();
+    let mut line = String::new();
+    while lines.by_ref().take(MAX_LINE).read_line(&mut line).map_err(|error| damaged(&error))? > 0 {
+        let (path, ownership): (String, Ownership) = serde_json::from_str(&line).map_err(|error| damaged(&error))?;
+        let path = if path.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(&path) };
+        rows.push((path.and_then(|path| mount.path.join_path(&path)).map_err(|error| damaged(&error))?, ownership));
+        if rows.len() == PAGE {
+            collected::put(&shared.listing, &std::mem::take(&mut rows))?;
+        }
+        line.clear();
+    }
+    collected::put(&shared.listing, &rows)
+}
+
+fn encode(shared: &Shared, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile, File), TransferError> {
+    let mut out = zstd::Encoder::new(scratch(shared)?, 0).map_err(scratch_failed)?;
+    out.include_checksum(true).map_err(scratch_failed)?;
+    let mut write = |path: &str, ownership: Ownership| {
+        out.write_all(format!("{}\n", serde_json::json!([path, ownership])).as_bytes()).map_err(scratch_failed)
+    };
+    if let Some(top) = top {
+        write("", top)?;
+    }
+    let mut rows = Rows::of(&shared.listing);
+    while let Some(row) = rows.next()? {
+        if let Some(ownership) = lookup(shared, &row)? {
+            write(row.path.as_str(), ownership)?;
+        }
+    }
+    let mut contents = out.finish().map_err(scratch_failed)?;
+    contents.rewind().map_err(scratch_failed)?;
+    let mut hasher = blake3::Hasher::new();
+    hasher.update_reader(&contents).map_err(scratch_failed)?;
+    let digest = Some(Digest::from_bytes(hasher.finalize().into()));
+    Ok((contents, File { size: hasher.count(), mtime_ns: 0, mode: 0o600, digest }))
+}
+
+/// Writes the target's table and reads it back, unless the target has the same table already.
+pub(super) async fn store(shared: &Arc<Shared>, top: Option<Ownership>, lookup: Lookup) -> Result<(), TransferError> {
+    let (contents, file) = shared.blocking(move |shared| encode(shared, top, lookup)).await?;
+    let path = owners_table();
+    if let Some(found) = if_present(shared.target.stat(&path).await)?
+        && found.entry.totals().bytes == file.size
+        && shared.digest_at(&shared.target, &path, &found.tag, file.size).await? == file.digest
+    {
+        return Ok(());
+    }
+    let contents = Arc::new(contents);
+    let read = move |offset: u64, length: u64| {
+        let contents = contents.clone();
+        blocking(move || {
+            let mut data = vec![0; length as usize];
+            contents.read_exact_at(&mut data, offset).map_err(scratch_failed)?;
+            Ok(Bytes::from(data))
+        })
+    };
+    let written = Uploader::new(shared.target.clone(), path.clone(), file, Attributes::default()).run(1, read).await?;
+    let stored = shared.digest_at(&shared.target, &path, &written.tag, file.size).await?;
+    if stored == file.digest { Ok(()) } else { Err(shared.mismatch(&path)) }
+}

@@ -1,0 +1,226 @@
+//! Lists the source and the target of a pass. If it is known what has changed, the number of requests depends only on
+//! the size of the change.
+//!
+//! After change notifications, a pass that has the previous pass's listings lists only the notified prefixes at the
+//! source, and looks up only the changed paths at the target. It falls back to a full listing whenever the result could
+//! differ from one.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use fluvial_base::manifest::{Entry, RelativePath};
+use futures::{StreamExt as _, stream};
+
+use super::last_pass::LastPass;
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::backend::{Detail, Found, StorageBackend, raw_keys};
+use crate::copy::job::{CopyContext, CopyJob, Mode};
+use crate::copy::state::listings::listing_file;
+use crate::copy::state::shared::Shared;
+use crate::copy::state::verbatim;
+use crate::records::listing::partial::disjoint;
+use crate::records::listing::{Listed, Listing, OpenMount, PAGE};
+
+/// Single lookups replace a listing if there is at most one for this many entries. At an object store, both then cost
+/// about the same.
+const ENTRIES_PER_LOOKUP: u64 = 100;
+pub(crate) const MAX_LOOKUPS: usize = 10_000;
+const CONCURRENT_LOOKUPS: usize = 64;
+
+/// Lists the sources into the file `which`, or brings a `known` listing up to date.
+pub(crate) async fn list_source(
+    job: &CopyJob,
+    ctx: &CopyContext,
+    sources: &[OpenMount],
+    which: &str,
+    known: Option<Listing>,
+) -> Result<Listing, TransferError> {
+    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    // In an object store, a prefix disappears with its last object. If the rules show that the user expects removals, a
+    // missing prefix counts as an empty source.
+    let may_be_empty = job.mode.rules().is_some_and(|rules| rules.allow_empty || rules.max_delete.is_some())
+        && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
+    let listed = match known {
+        Some(known) => known.list_again(&file("again"), sources, None).await,
+        None => Listing::to_read(&file(which), sources, job.source_root, &ctx.blocks).await,
+    };
+    let listing = match listed {
+        Err(TransferError::NotFound { .. }) if may_be_empty || job.source_root.is_some() => {
+            Listing::create(&file(which))?
+        }
+        Err(error) if error.is_transient() || !matches!(job.mode, Mode::Mirror { .. }) => return Err(error),
+        listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
+    };
+    let Some(root) = job.source_root else { return Ok(listing) };
+    let (file, blocks, mode) = (file("version"), ctx.blocks.clone(), job.mode);
+    let are_buckets = sources.iter().all(|mount| mount.backend.source_detail() == Detail::Tags);
+    blocking(move || {
+        let version = listing.of_version(&file, root, &blocks)?;
+        if mode != Mode::Check {
+            version.require_all_files()?;
+        }
+        if mode != Mode::Check && are_buckets {
+            // No version holds the raw keys of a bucket. They are reported, or go along with the version.
+            version.add_left_out_of(&listing)?;
+            version.add_raw_of(&listing)?;
+        }
+        Ok(version)
+    })
+    .await
+}
+
+/// Lists the target into `file`, treating a missing target as empty. If the `known` listing was kept from an earlier
+/// pass, `file` must be a different file.
+pub(crate) async fn list_target(
+    target: &Arc<dyn StorageBackend>,
+    file: PathBuf,
+    known: Option<Listing>,
+) -> Result<Listing, TransferError> {
+    let (mounts, detail) =
+        ([OpenMount { path: RelativePath::root(), backend: target.clone() }], target.verify_detail());
+    let listed = match known {
+        Some(known) => known.list_again(&file, &mounts, Some(detail)).await,
+        None => Listing::of(&file, &mounts, detail).await,
+    };
+    match listed {
+        Err(TransferError::NotFound { .. }) => Listing::create(&file),
+        result => result,
+    }
+}
+
+/// Brings the listings of source and target up to date, if the job knows where the source has changed since the last pass.
+pub(crate) async fn list_changes(
+    job: &CopyJob,
+    ctx: &CopyContext,
+    sources: &[OpenMount],
+    target: &Arc<dyn StorageBackend>,
+    last: Option<&LastPass>,
+) -> Result<Option<(Listing, Listing)>, TransferError> {
+    let Some(last) = last.filter(|last| last.is_complete && !job.changed_prefixes.is_empty()) else { return Ok(None) };
+    let mirror = [OpenMount { path: RelativePath::root(), backend: target.clone() }];
+    let file = |which| listing_file(&ctx.journal, &job.id, which);
+    let (listing, prefixes) = (last.source.clone(), disjoint(&job.changed_prefixes, sources));
+    let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
+        Ok(Some(fresh)) => fresh,
+        Err(error) if error.is_transient() => return Err(error),
+        // Fall back to a full listing, which handles such errors properly.
+        Ok(None) | Err(_) => return Ok(None),
+    };
+    if !listing.has_same_folders(sources).await? || !last.target.has_same_folders(&mirror).await? {
+        return Ok(None);
+    }
+    let (patched, mounts) = (listing.clone(), sources.to_vec());
+    if !blocking(move || patched.replace_prefixes(&prefixes, &fresh, &mounts)).await? {
+        return Ok(None);
+    }
+    let at_target = match listing.changed(MAX_LOOKUPS)? {
+        Some(changed) => refreshed(target, last.target.clone(), changed, file("before")).await?,
+        None => list_target(target, file("before"), Some(last.target.clone())).await?,
+    };
+    Ok(Some((listing, at_target)))
+}
+
+/// Lists the target after the steps of the pass are done.
+pub(crate) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, TransferError> {
+    let file = listing_file(&shared.journal, &shared.job.id, "after");
+    let paths = shared.blocking(|shared| {
+        let paths = shared.steps.paths(MAX_LOOKUPS + 1)?;
+        if !shared.target.capabilities().has_directories() {
+            for path in &paths {
+                if involves_marker(shared, path)? {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(paths))
+    });
+    match paths.await? {
+        Some(paths) if matches!(shared.job.mode, Mode::Mirror { .. }) && !shared.job.rereads() => {
+            refreshed(&shared.target, shared.at_target.clone(), paths, file).await
+        }
+        _ => list_target(&shared.target, file, Some(shared.at_target.clone())).await,
+    }
+}
+
+/// Whether a step has written or removed the marker object of a directory, which only a listing shows.
+fn involves_marker(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+    if verbatim::handles_marker(shared, path)? {
+        return Ok(false);
+    }
+    let has_marker = shared.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
+    let wanted = shared.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
+    let Some(wanted) = wanted else { return Ok(has_marker) };
+    Ok(has_marker || wanted.entry != Entry::DIRECTORY || !shared.listing.has_children(path)?)
+}
+
+/// Returns a listing of the target that is up to date for `paths`. It looks the paths up in `known` if they are few,
+/// and otherwise lists the whole target again.
+pub(crate) async fn refreshed(
+    target: &Arc<dyn StorageBackend>,
+    known: Listing,
+    mut paths: Vec<RelativePath>,
+    file: PathBuf,
+) -> Result<Listing, TransferError> {
+    let fewest_entries = (paths.len() as u64 * ENTRIES_PER_LOOKUP).max(PAGE as u64);
+    if paths.len() > MAX_LOOKUPS || !known.has_more_than(fewest_entries)? {
+        return list_target(target, file, Some(known)).await;
+    }
+    // Children come before their parents.
+    paths.sort_by(|one, other| other.cmp(one));
+    let lookups: Vec<_> = paths.iter().map(|path| target.stat(path)).collect();
+    let results: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
+    let is_store = !target.capabilities().has_directories();
+    let outdated = known.clone();
+    let patched = blocking(move || {
+        for (path, result) in paths.iter().zip(results) {
+            let found = match result {
+                Ok(found) => Some(found),
+                Err(TransferError::NotFound { .. }) => None,
+                Err(_) => return Ok(None),
+            };
+            if !enter(&known, path, found, is_store)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(known))
+    });
+    match patched.await? {
+        Some(patched) => Ok(patched),
+        None => list_target(target, file, Some(outdated)).await,
+    }
+}
+
+/// Enters the result of a lookup into the listing. Returns `false` if the result contradicts the listing's entries
+/// below the path.
+fn enter(listing: &Listing, path: &RelativePath, found: Option<Found>, is_store: bool) -> Result<bool, TransferError> {
+    if raw_keys::is_raw(path) {
+        return listing.enter_raw(path, found);
+    }
+    // An object with the name of a directory becomes a file of the tree when that directory loses its last entry.
+    if is_store && found.is_none() && listing.is_below_shadowed(path.parent())? {
+        return Ok(false);
+    }
+    let was_directory = listing.get(path)?.is_some_and(|row| row.entry.is_directory());
+    match found {
+        // A store has no object under the name of a directory.
+        None if is_store && was_directory => {}
+        _ if found.as_ref().is_none_or(|it| !it.entry.is_directory()) && listing.has_children(path)? => {
+            return Ok(false);
+        }
+        None => {
+            listing.remove(path)?;
+            if is_store {
+                listing.prune_above(path.as_str())?;
+            }
+        }
+        // The store has a hierarchical namespace, which creates and keeps directories by its own rules, so a full
+        // listing is needed.
+        Some(found) if is_store && found.entry.is_directory() => return Ok(false),
+        Some(Found { path, entry, tag }) => {
+            listing.imply_above(&path)?;
+            listing.put(&[Listed { path, entry, tag, mount: 0 }])?;
+        }
+    }
+    Ok(true)
+}

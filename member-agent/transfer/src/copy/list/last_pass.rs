@@ -1,0 +1,128 @@
+//! Keeps a mirror's listings of source and target from one pass to the next, so that the next pass works only on the
+//! paths that have changed.
+//!
+//! Invariant: at every path that neither listing marks as changed, the listings, the journal and the manifests agree,
+//! so a pass has nothing to do or report there. A pass that may write first takes the kept listings away, so that after
+//! a failure or a kill the next pass compares everything.
+
+use std::path::PathBuf;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::{RelativePath, Root};
+
+use crate::copy::job::{CopyContext, CopyJob, Mode};
+use crate::copy::state::listings::listing_file;
+use crate::copy::state::shared::Shared;
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::{Listing, OpenMount, PAGE, lists_raw_keys};
+use crate::{BlockStore, TransferError};
+
+/// An additional name under which listings are kept if no file failed.
+const COMPLETE: &str = "complete";
+
+pub(crate) struct LastPass {
+    pub(crate) source: Listing,
+    pub(crate) target: Listing,
+    pub(crate) manifests: Manifests,
+    /// If false, the source must be listed in full, for example to find out again which files cannot be read.
+    pub(crate) is_complete: bool,
+}
+
+fn files(job: &CopyJob, blocks: &BlockStore) -> Result<[PathBuf; 2], TransferError> {
+    let file = |end| blocks.scan_listing(&format!("{} {end}", job.id));
+    Ok([file("source")?, file("target")?])
+}
+
+/// The name under which listings are kept: the version, and the settings that affect the meaning of their rows.
+fn name(root: Root, sources: &[OpenMount]) -> String {
+    let view = |mount: &OpenMount| (mount.backend.source_detail(), mount.backend.capabilities().has_listed_metadata);
+    let keys = if lists_raw_keys(sources) { " with raw keys" } else { "" };
+    format!("{root} {:?}{keys}", Vec::from_iter(sources.iter().map(view)))
+}
+
+fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
+    // Setting owners changes the tags at the target after it was listed.
+    job.mode.rules().is_some() && !job.keeps_owners && job.source_root.is_none() && !sources.is_empty()
+}
+
+/// Takes the listings that the mirror's last pass kept, if this pass can use them.
+pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Option<LastPass>, TransferError> {
+    let Mode::Mirror { previous, .. } = job.mode else { return Ok(None) };
+    let (journal, kept) = (&ctx.journal, files(job, &ctx.blocks)?);
+    let is_usable = lists_sources(job, sources)
+        && !job.rereads()
+        && journal.has_progress(&job.id)?
+        && !journal.has_written_since(&job.id, previous)?;
+    let last = previous.and_then(|root| {
+        if !is_usable {
+            return None;
+        }
+        let (source, target, name) =
+            (Listing::open_kept(&kept[0])?, Listing::open_kept(&kept[1])?, name(root, sources));
+        Some(LastPass {
+            manifests: source.kept_as(&name).filter(|manifests| target.kept_as(&name) == Some(*manifests))?,
+            is_complete: source.kept_as(COMPLETE).is_some(),
+            source: source.take(&listing_file(journal, &job.id, "source")).ok()?,
+            target: target.take(&listing_file(journal, &job.id, "target")).ok()?,
+        })
+    });
+    if !job.dry_run {
+        for file in &kept {
+            let _ = std::fs::remove_file(file);
+        }
+    }
+    Ok(last)
+}
+
+/// Whether the listings of this pass are worth keeping.
+pub(crate) fn is_wanted(Shared { job, sources, listing, .. }: &Shared) -> Result<bool, TransferError> {
+    Ok(lists_sources(job, sources) && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
+}
+
+/// Keeps the listings of a pass that has recorded `manifests`. The next pass checks the `unsettled` paths again.
+pub(crate) fn keep(
+    shared: &Shared,
+    at_target: &Listing,
+    manifests: Manifests,
+    unsettled: &[RelativePath],
+    is_complete: bool,
+) -> Result<(), TransferError> {
+    let Shared { listing, blocks, last_pass, .. } = shared;
+    if !is_wanted(shared)? {
+        return Ok(());
+    }
+    listing.forget_changes()?;
+    at_target.forget_changes()?;
+    at_target.mark_changed(unsettled)?;
+    // The journal has the lost attributes of objects, so the next pass need not look at their files. Those of a folder's
+    // entries are known only from its listing.
+    if shared.sources.iter().all(|mount| mount.backend.keeps_attributes()) {
+        listing.clear_reported(FileReason::MetadataDropped)?;
+    }
+    at_target.mark_changed(&listing.reported_paths()?)?;
+    blocks.hold(manifests.root, last_pass.map(|last| last.root));
+    blocks.hold(manifests.listed, last_pass.map(|last| last.listed));
+    store(shared, at_target, manifests, is_complete)
+}
+
+/// Gives back the listings after a pass that has only planned, with the changes that it has found.
+pub(crate) fn put_back(shared: &Shared, is_complete: bool) -> Result<(), TransferError> {
+    // Only a follower's own listings count as complete. Those of another operation may be long out of date when the
+    // follower's next pass uses them.
+    let is_complete = is_complete && shared.job.keeps_listings;
+    let are_tracked = shared.listing.tracks_changes() && shared.at_target.tracks_changes();
+    match shared.last_pass {
+        Some(last) if are_tracked => store(shared, &shared.at_target, last, is_complete),
+        _ => Ok(()),
+    }
+}
+
+fn store(shared: &Shared, at_target: &Listing, manifests: Manifests, is_complete: bool) -> Result<(), TransferError> {
+    let [source, target] = files(&shared.job, &shared.blocks)?;
+    let mut names = vec![name(manifests.root, &shared.sources)];
+    names.extend(is_complete.then(|| COMPLETE.to_owned()));
+    // The report's other rows apply to this pass alone.
+    shared.listing.retain_reported([FileReason::Unsupported, FileReason::MetadataDropped])?;
+    shared.listing.keep(&source, &names, manifests)?;
+    at_target.keep(&target, &names, manifests)
+}

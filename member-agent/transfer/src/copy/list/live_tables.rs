@@ -1,0 +1,281 @@
+//! Corrects the listing of a table that is being written, so that every listed commit comes with all its data files.
+//!
+//! A listing is not a snapshot. It may have a commit without its data, or lack both vacuumed data and the commit that
+//! replaced them. A changed table is therefore listed again after its pointers are read, and a third time if its
+//! commits differ. Commits are taken from the second listing, and data files from all listings. This is enough, because
+//! the files that these commits name were written before the last listing began, and a file that the first listing
+//! lacks became obsolete before these commits.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::RelativePath;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::ends::{self, MAX_LOOKUPS};
+use crate::backend::local::blocking;
+use crate::backend::{Found, StorageBackend};
+use crate::copy::job::{CopyContext, CopyJob};
+use crate::copy::state::listings::listing_file;
+use crate::copy::state::tables::{Pinned, Tables, for_rows_below};
+use crate::records::listing::scope::Scope;
+use crate::records::listing::{Listed, Listing, OpenMount};
+use crate::records::table_formats::{Commit, DELTA, Role, is_temporary};
+use crate::{Journal, TransferError};
+
+/// The memory for saved pointer files. A pointer that does not fit is copied only if it does not change after the
+/// listing.
+const PINNED_BYTES: u64 = 32 << 20;
+const PIN_ATTEMPTS: usize = 5;
+
+/// Finds the tables of a mirror and corrects `listing` for them. `is_kept` says that `listing` was kept from the last
+/// pass and only updated. Returns the tables and the listing of the target.
+pub(crate) async fn settle(
+    job: &CopyJob,
+    ctx: &CopyContext,
+    (sources, listing): (&[OpenMount], &Listing),
+    (target, at_target): (&Arc<dyn StorageBackend>, Listing),
+    is_kept: bool,
+) -> Result<(Tables, Listing), TransferError> {
+    let mut tables = Tables::default();
+    if job.mode.rules().is_some() && !job.dry_run {
+        tables.add(listing)?;
+        tables.add(&at_target)?;
+    }
+    if tables.is_empty() || job.source_root.is_some() || sources.is_empty() {
+        return Ok((tables, at_target));
+    }
+    let mut live = Live { tables, listing: listing.clone(), at_target, changed: Vec::new() };
+    let (journal, id, mounts) = (ctx.journal.clone(), job.id.clone(), sources.to_vec());
+    let (mut live, pointers) = blocking(move || {
+        live.changed = live.find_changed(&journal, &id, &mounts)?;
+        live.pointers().map(|pointers| (live, pointers))
+    })
+    .await?;
+    if live.changed.is_empty() {
+        return Ok((live.tables, live.at_target));
+    }
+    let pins: Vec<_> = pointers.into_iter().map(|row| pin(&sources[row.mount], row, job.part_size)).collect();
+    let pinned: Vec<_> = stream::iter(pins).buffer_unordered(job.streams).try_collect().await?;
+    live.tables.pinned = pinned.into_iter().flatten().map(|pinned| (pinned.row.path.clone(), pinned)).collect();
+
+    let second = Box::pin(live.list_again(job, ctx, sources, "second")).await?;
+    let (mut live, second, is_still) =
+        blocking(move || live.has_same_commits(&second).map(|is_still| (live, second, is_still))).await?;
+    let third = if is_still { None } else { Some(Box::pin(live.list_again(job, ctx, sources, "third")).await?) };
+    let (Live { tables, at_target, .. }, added) =
+        blocking(move || live.merge(&second, third.as_ref()).map(|added| (live, added))).await?;
+    if !is_kept || added.is_empty() {
+        return Ok((tables, at_target));
+    }
+    Ok((tables, ends::refreshed(target, at_target, added, listing_file(&ctx.journal, &job.id, "before")).await?))
+}
+
+/// Reads the current contents of a pointer file into memory. A failure is ignored here, and shows when the file is
+/// copied.
+async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Option<Pinned>, TransferError> {
+    let path = mount.below(&row.path);
+    for attempt in 0..PIN_ATTEMPTS {
+        let read = async {
+            if attempt > 0 {
+                let Found { entry, tag, .. } = mount.backend.describe(&path).await?;
+                (row.entry, row.tag) = (entry, tag);
+            }
+            // An empty pointer is just being written in place, and a large one does not fit into memory.
+            if !(1..=most_bytes).contains(&row.size()) {
+                return Ok(None);
+            }
+            mount.backend.read_listed(&path, &row.tag, row.size()).await.map(Some)
+        };
+        match read.await {
+            Ok(Some((entry, attributes, data))) if data.len() as u64 == row.size() => {
+                return Ok(Some(Pinned { row, entry, attributes, data }));
+            }
+            Ok(_) | Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => {}
+            Err(error) if error.is_transient() => return Err(error),
+            Err(_) => break,
+        }
+    }
+    Ok(None)
+}
+
+struct Live {
+    tables: Tables,
+    /// The first listing of the source. It is corrected in place, and the pass then uses it.
+    listing: Listing,
+    at_target: Listing,
+    /// The outermost tables that differ from the mirror, sorted.
+    changed: Vec<RelativePath>,
+}
+
+impl Live {
+    fn find_changed(
+        &self,
+        journal: &Journal,
+        job: &str,
+        sources: &[OpenMount],
+    ) -> Result<Vec<RelativePath>, TransferError> {
+        let mut changed = BTreeSet::new();
+        let mut note = |path: &RelativePath| changed.extend(self.tables.around(path).last().cloned());
+        let scope = Scope::of(&self.listing, &self.at_target)?;
+        let (mut rows, mut at_target) = (scope.rows(&self.listing), scope.rows(&self.at_target));
+        let mut recorded = journal.done_files(job, &scope);
+        while let Some(row) = rows.next()? {
+            let there = at_target.seek_past(&row.path, |there| {
+                recorded.seek(&there.path).map(|done| done.iter().for_each(|done| note(&done.path)))
+            })?;
+            let revision = row.revision(sources[row.mount].backend.source_detail());
+            let is_copied =
+                there.is_some() && recorded.seek(&row.path)?.is_some_and(|done| done.source_tag == revision);
+            if !is_copied && !row.entry.is_directory() {
+                note(&row.path);
+            }
+        }
+        while let Some(there) = at_target.next()? {
+            recorded.seek(&there.path)?.iter().for_each(|done| note(&done.path));
+        }
+        Ok(changed.into_iter().collect())
+    }
+
+    fn for_commits(
+        &self,
+        listing: &Listing,
+        mut each: impl FnMut(Listed, Commit) -> Result<(), TransferError>,
+    ) -> Result<(), TransferError> {
+        for_rows_below(listing, &self.changed, |row| self.tables.commit(&row).map_or(Ok(()), |it| each(row, it)))
+    }
+
+    fn pointers(&self) -> Result<Vec<Listed>, TransferError> {
+        let (mut pointers, mut room) = (Vec::new(), PINNED_BYTES);
+        self.for_commits(&self.listing, |row, commit| {
+            if commit.role == Role::Pointer && row.size() <= room {
+                room -= row.size();
+                pointers.push(row);
+            }
+            Ok(())
+        })?;
+        Ok(pointers)
+    }
+
+    /// Lists the source again. The result includes at least the changed tables.
+    async fn list_again(
+        &mut self,
+        job: &CopyJob,
+        ctx: &CopyContext,
+        sources: &[OpenMount],
+        which: &str,
+    ) -> Result<Listing, TransferError> {
+        let prefix = |table: &RelativePath| if table.is_root() { String::new() } else { format!("{table}/") };
+        let prefixes: Vec<_> = self.changed.iter().map(prefix).collect();
+        let file = listing_file(&ctx.journal, &job.id, which);
+        let fresh = match self.listing.list_prefixes(&file, sources, &prefixes).await {
+            Ok(Some(fresh)) => fresh,
+            Err(error) if error.is_transient() => return Err(error),
+            Ok(None) | Err(_) => ends::list_source(job, ctx, sources, which, None).await?,
+        };
+        self.tables.add(&fresh).map(|()| fresh)
+    }
+
+    fn has_same_commits(&self, second: &Listing) -> Result<bool, TransferError> {
+        let mut is_same = true;
+        for (one, other) in [(&self.listing, second), (second, &self.listing)] {
+            self.for_commits(one, |row, _| other.get(&row.path).map(|found| is_same &= found == Some(row)))?;
+        }
+        Ok(is_same)
+    }
+
+    /// Merges the later listings into the first. Returns the paths that were added or changed, but at most one more
+    /// than a pass may look up.
+    fn merge(&self, second: &Listing, third: Option<&Listing>) -> Result<Vec<RelativePath>, TransferError> {
+        let (listing, last, mut added) = (&self.listing, third.unwrap_or(second), Vec::new());
+        let mut put = |row: Listed| match listing.get(&row.path)? {
+            Some(old) if old == row => Ok(()),
+            Some(old) if old.entry.is_directory() != row.entry.is_directory() => {
+                Err(TransferError::SourceChanged { paths: vec![row.path] })
+            }
+            _ => {
+                added.extend((added.len() <= MAX_LOOKUPS).then(|| row.path.clone()));
+                listing.imply_above(&row.path)?;
+                listing.put(&[row])
+            }
+        };
+        let mut newest = HashMap::new();
+        self.for_commits(second, |_, commit| {
+            if matches!(commit.role, Role::Snapshot(_) | Role::Log(_)) {
+                let known = newest.entry(commit.table).or_insert(commit.role);
+                *known = commit.role.max(*known);
+            }
+            Ok(())
+        })?;
+        let is_settled = |row: &Listed, commit: &Commit| -> Result<bool, TransferError> {
+            Ok(match commit.role {
+                Role::Pointer => listing.get(&row.path)?.is_some(),
+                Role::Marker => second.get(&row.path)?.is_some() && second.get(&row.path)? == last.get(&row.path)?,
+                // Delta Lake writes commits in the order of their versions, but a listing can miss one commit and show
+                // the next. An older commit is therefore kept.
+                Role::Log(_) if commit.format.name == DELTA && Some(&commit.role) < newest.get(&commit.table) => true,
+                _ => second.get(&row.path)?.is_some(),
+            })
+        };
+        let mut deferred = Vec::new();
+        for fresh in std::iter::once(second).chain(third) {
+            listing.add_report_of(fresh)?;
+            for_rows_below(fresh, &self.changed, |row| {
+                let Some(commit) = self.tables.commit(&row) else { return put(row) };
+                if is_settled(&row, &commit)? {
+                    return if commit.role == Role::Pointer { Ok(()) } else { put(row) };
+                }
+                // Leaving this commit out of the listing must not make the pass remove the mirror's only commit.
+                let is_only = matches!(commit.role, Role::Snapshot(_)) && !newest.contains_key(&commit.table);
+                if last.get(&row.path)?.is_some() && (is_only || self.at_target.get(&row.path)?.is_some()) {
+                    let why = "it changed while its table was listed";
+                    listing.report(&ReportedFile::new(&row.path, FileReason::Changing, why))?;
+                    return put(row);
+                }
+                deferred.push(row.path);
+                Ok(())
+            })?;
+        }
+        for Pinned { row, .. } in self.tables.pinned.values() {
+            // Prefer the row of the last listing, because only a listing has the time that the next pass will compare.
+            put(last.get(&row.path)?.filter(|listed| listed.tag == row.tag).unwrap_or_else(|| row.clone()))?;
+        }
+        for path in deferred {
+            listing.remove(&path)?;
+            listing.prune_above(path.as_str())?;
+        }
+        self.drop_gone(second, last).map(|()| added)
+    }
+
+    /// Drops the entries that the last listing lacks, unless a commit may name them. Such a file stays in the mirror
+    /// for one more pass, or is reported as vanished.
+    fn drop_gone(&self, second: &Listing, last: &Listing) -> Result<(), TransferError> {
+        let mut directories = Vec::new();
+        for_rows_below(&self.listing, &self.changed, |row| {
+            if last.get(&row.path)?.is_some() {
+                return Ok(());
+            } else if row.entry.is_directory() {
+                directories.push(row.path);
+                return Ok(());
+            }
+            let stays = match self.tables.commit(&row).map(|commit| commit.role) {
+                Some(Role::Marker) => false,
+                Some(Role::Pointer) if self.tables.pinned.contains_key(&row.path) => true,
+                Some(_) => second.get(&row.path)?.is_some(),
+                None => {
+                    let below = self.tables.versioned_around(&row.path).and_then(|it| row.path.strip_prefix(it));
+                    below.is_some_and(|below| !is_temporary(below.as_str()))
+                }
+            };
+            if stays { Ok(()) } else { self.listing.remove(&row.path) }
+        })?;
+        for directory in directories.iter().rev().chain(&self.changed) {
+            if last.get(directory)?.is_none() && !self.listing.has_children(directory)? {
+                self.listing.remove(directory)?;
+                self.listing.prune_above(directory.as_str())?;
+            }
+        }
+        Ok(())
+    }
+}

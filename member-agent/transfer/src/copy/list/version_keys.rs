@@ -1,0 +1,107 @@
+//! Decides what becomes of the [`raw_keys`] of the bucket from which a pass reads a version.
+//!
+//! No version holds such keys. But a copy that is made from another copy, as a rule makes all but its first, must not lack
+//! them. So a key goes along with the version if Fluvial has copied it into that bucket, unless the bucket has moved on to
+//! a later version. All keys go along if the bucket is the dataset's own source. Any other key is reported as left out.
+
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::own_names::RAW_KEYS;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::backend::objects::Objects;
+use crate::backend::{Detail, Reader, if_present, raw_keys};
+use crate::copy::job::Mode;
+use crate::copy::state::listings::listing_file;
+use crate::copy::state::shared::Run;
+use crate::kept::KeptVersion;
+use crate::records::listing::{Listed, Listing, OpenMount};
+
+const CONCURRENT_LOOKUPS: usize = 32;
+const NOT_IN_VERSION: &str = "no version holds such a key, so only a sync from the source copies it";
+
+/// The backends of source and target, if the pass reads a version from one bucket and writes it to another.
+fn buckets(Run { job, sources, target, .. }: &Run) -> Option<(&Arc<dyn Reader>, &Objects)> {
+    let [only] = &sources[..] else { return None };
+    let source = KeptVersion::behind(&*only.backend).map_or(&only.backend, KeptVersion::shared_copy);
+    let is_wanted = job.source_root.is_some() && job.mode != Mode::Check && !job.keeps_owners && only.path.is_root();
+    Objects::behind(&**source).filter(|_| is_wanted).and(Objects::behind(&**target)).map(|target| (source, target))
+}
+
+/// Makes the source list its raw keys, and the target too if it has got some from earlier passes.
+pub(crate) fn allow(run: &Run) -> Result<(), TransferError> {
+    let Some((source, target)) = buckets(run) else { return Ok(()) };
+    Objects::behind(&**source).into_iter().for_each(Objects::allow_raw_keys);
+    let first = run.ctx.journal.done_files_after(&run.job.id, RelativePath::parse(RAW_KEYS).ok()).next()?;
+    if !run.job.reads_earlier_version && first.is_some_and(|done| raw_keys::is_raw(&done.path)) {
+        target.allow_raw_keys();
+    }
+    Ok(())
+}
+
+/// Leaves in the listing of a version the raw keys that go along with it. Returns whether the target must be listed
+/// again, because its listing lacks raw keys.
+pub(crate) async fn select(run: &Run, version: &Listing) -> Result<bool, TransferError> {
+    let Some((source, target)) = buckets(run) else { return Ok(false) };
+    if KeptVersion::behind(&*run.sources[0].backend).is_some() {
+        // A kept version is listed from its manifest.
+        let copy = [OpenMount { path: RelativePath::root(), backend: source.clone() }];
+        let file = listing_file(&run.ctx.journal, &run.job.id, "second");
+        if let Some(listed) = if_present(Listing::of(&file, &copy, Detail::Tags).await)? {
+            let version = version.clone();
+            blocking(move || version.add_raw_of(&listed)).await?;
+        }
+    }
+    let mut page = version.raw_page(None)?;
+    while let Some(last) = page.last() {
+        let lookups: Vec<_> = page.iter().map(|row| keep_or_leave_out(run, &**source, version, row)).collect();
+        stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect::<()>().await?;
+        page = version.raw_page(Some(&last.path))?;
+    }
+    let is_first = !target.has_raw_keys() && !version.raw_page(None)?.is_empty();
+    if is_first {
+        target.allow_raw_keys();
+    }
+    Ok(is_first)
+}
+
+async fn keep_or_leave_out(
+    run: &Run,
+    source: &dyn Reader,
+    version: &Listing,
+    row: &Listed,
+) -> Result<(), TransferError> {
+    let marked = raw_keys::marked_directory(&row.path);
+    let name = marked.clone().or_else(|| raw_keys::shadowed_path(&row.path));
+    let directory = name.as_ref().map(|name| version.get(name)).transpose()?.flatten();
+    let directory = directory.filter(|row| row.entry.is_directory());
+    if name.is_some() && directory.is_none() {
+        // The key belongs to a directory that this version does not have.
+        return version.remove(&row.path);
+    }
+    if let Some(directory) = directory.filter(|_| marked.is_some()) {
+        // The tag shows that the directory has a marker.
+        version.put(&[Listed { tag: row.revision(Detail::Tags), ..directory }])?;
+    }
+    if run.job.takes_all_keys || (!run.job.reads_earlier_version && was_copied(run, source, row).await?) {
+        Ok(())
+    } else if marked.is_some() && row.size() == 0 {
+        // The step of the directory writes a plain marker, or reports this one.
+        version.remove(&row.path)
+    } else {
+        version.leave_out_raw(&row.path, NOT_IN_VERSION)
+    }
+}
+
+/// Whether Fluvial has copied a raw key into the source's bucket.
+async fn was_copied(run: &Run, source: &dyn Reader, row: &Listed) -> Result<bool, TransferError> {
+    let done = run.ctx.journal.done_file(&run.job.id, &row.path)?;
+    match Objects::behind(source) {
+        _ if done.is_some_and(|done| done.source_tag == row.revision(Detail::Tags)) => Ok(true),
+        Some(bucket) => bucket.is_copied_key(&row.path).await,
+        None => Ok(false),
+    }
+}

@@ -1,0 +1,195 @@
+//! Files that Fluvial did not write and the source lacks. An exact mirror loses them all. In any other, they matter only
+//! inside a table or a marked directory that the source has.
+//!
+//! Programs read such a directory as a whole, so they see these files too. A foreign commit is worse: together with the
+//! source's commits it would form a history that neither side had. Invariant: a pass writes nothing into a table that
+//! keeps a foreign commit.
+
+use std::collections::{BTreeMap, HashMap};
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::own_names::{self, CATALOG_DIRECTORY, RELOCATED_PREFIX};
+use fluvial_base::source_filter::Matcher;
+use fluvial_base::transfer::{Changes, MirrorRules};
+
+use crate::TransferError;
+use crate::backend::raw_keys;
+use crate::copy::state::shared::Shared;
+use crate::copy::state::steps::Owner;
+use crate::copy::state::tables::{Tables, for_rows_below};
+use crate::records::listing::Listed;
+use crate::records::table_formats::{ICEBERG, Role, is_temporary};
+
+pub(crate) const STAYS: &str = "Fluvial did not write it, and readers of its table or marked directory see it";
+pub(crate) const REMOVED: &str = "Fluvial did not write it, and the source lacks it";
+const COMMIT: &str = "Fluvial did not write this commit, so nothing is written to its table";
+const WITHHELD: &str = "withheld, because its table has a commit that Fluvial did not write";
+
+/// What a pass does with an entry of the target that the source lacks and that Fluvial did not write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    OutsideTables,
+    Stays,
+    Removed,
+}
+
+/// Whether a path is one of those under which Fluvial keeps claims, earlier versions and exports of the catalog.
+fn is_own_record(path: &str) -> bool {
+    path.split('/').next() == Some(CATALOG_DIRECTORY) || own_names::has_prefix(path)
+}
+
+pub(crate) struct ForeignInTables<'a> {
+    shared: &'a Shared,
+    rules: MirrorRules,
+    /// Whether all foreign entries are removed from a claim, which is what hubs of earlier releases ask for.
+    clears_volume: bool,
+    tables: &'a Tables,
+    /// The sources that have include or exclude patterns. A file that the patterns leave out may exist at the source
+    /// although it is not listed.
+    filters: Vec<(RelativePath, Matcher)>,
+    is_relocated: HashMap<RelativePath, bool>,
+    /// The first foreign commit of each table that has one.
+    commits: BTreeMap<RelativePath, RelativePath>,
+}
+
+impl<'a> ForeignInTables<'a> {
+    pub(crate) fn new(shared: &'a Shared) -> Result<Self, TransferError> {
+        let rules = shared.job.mode.rules();
+        let tables = &shared.source_tables;
+        let mut filters = Vec::new();
+        for (source, mount) in shared.job.sources.iter().zip(&shared.sources) {
+            let (location, filter) = (&source.location, &source.location.selection.filter);
+            if (!tables.is_empty() || shared.job.mode.is_exact()) && !filter.is_empty() {
+                filters.push((mount.path.clone(), filter.compile().map_err(|error| location.bad(error.to_string()))?));
+            }
+        }
+        let (rules, is_relocated, commits) = (rules.unwrap_or_default(), HashMap::new(), BTreeMap::new());
+        let clears_volume = shared.job.is_volume
+            && rules.delete_foreign
+            && !rules.is_exact
+            && (rules.allow_empty || shared.listing.sums()?.files > 0);
+        Ok(Self { shared, rules, clears_volume, tables, filters, is_relocated, commits })
+    }
+
+    fn is_left_out(&self, there: &Listed) -> bool {
+        let skips = |(top, patterns): &(RelativePath, Matcher)| {
+            // A directory may hold files that the patterns leave out.
+            there
+                .path
+                .strip_prefix(top)
+                .is_some_and(|it| there.entry.is_directory() || patterns.skips(it.as_str(), false))
+        };
+        is_own_record(there.path.as_str()) || self.filters.iter().any(skips)
+    }
+
+    /// Whether an entry stays even in an exact mirror. A directory that is `in_the_way` of a file stays only for the sake of
+    /// its contents.
+    pub(crate) fn is_exempt(&self, there: &Listed, in_the_way: bool) -> bool {
+        let key = raw_keys::key_of(&there.path);
+        let name = key.as_deref().unwrap_or(there.path.as_str());
+        self.exempts(name, there.entry.is_directory() || name.ends_with('/'), in_the_way)
+    }
+
+    /// [`Self::is_exempt`] for a name that need not be a valid path.
+    pub(crate) fn exempts_key(&self, key: &str) -> bool {
+        self.exempts(key, key.ends_with('/'), false)
+    }
+
+    fn exempts(&self, name: &str, is_directory: bool, in_the_way: bool) -> bool {
+        let excludes = |(top, patterns): &(RelativePath, Matcher)| {
+            let below = raw_keys::key_below(top, name).map(|below| below.trim_end_matches('/'));
+            below.is_some_and(|below| patterns.skips(below, is_directory) || !patterns.includes(below, is_directory))
+        };
+        is_own_record(name) || (!(is_directory && in_the_way) && self.filters.iter().any(excludes))
+    }
+
+    /// Whether Fluvial has relocated this Iceberg table in the copy. Extra commits do no harm there: a catalog decides
+    /// what readers see, and the next relocation starts from the source's commits again.
+    fn is_relocated(&mut self, table: &RelativePath) -> Result<bool, TransferError> {
+        if !self.tables.has_format(table, ICEBERG) {
+            return Ok(false);
+        } else if let Some(known) = self.is_relocated.get(table) {
+            return Ok(*known);
+        }
+        let mut found = false;
+        for directory in [table.join("metadata"), Ok(table.clone())] {
+            let Ok(start) = directory.and_then(|it| it.join(RELOCATED_PREFIX)) else { continue };
+            let next = self.shared.at_target.path_after(&start)?;
+            found |= next.is_some_and(|path| path.as_str().starts_with(start.as_str()));
+        }
+        self.is_relocated.insert(table.clone(), found);
+        Ok(found)
+    }
+
+    /// Plans the removal of an entry. One that is `in_the_way` of a write is removed first.
+    pub(crate) fn remove(&self, there: &Listed, in_the_way: bool, changes: &mut Changes) -> Result<(), TransferError> {
+        self.shared.steps.remove(there, None, in_the_way)?;
+        self.count_removal(there, changes)
+    }
+
+    /// Counts a planned removal as that of somebody else's entry.
+    pub(crate) fn count_removal(&self, there: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
+        let is_file = !there.entry.is_directory();
+        self.shared.steps.set_owner(&there.path, Owner::Other)?;
+        changes.removed_foreign += u64::from(is_file);
+        if is_file && self.shared.job.dry_run {
+            self.shared.report(&there.path, FileReason::Removed, REMOVED)?;
+        }
+        Ok(())
+    }
+
+    /// Counts an entry, or plans its removal.
+    pub(crate) fn add(&mut self, there: &Listed, changes: &mut Changes) -> Result<Fate, TransferError> {
+        let path = &there.path;
+        let is_file = !there.entry.is_directory();
+        if self.clears_volume {
+            return self.remove(there, false, changes).map(|()| Fate::Removed);
+        }
+        let Some(table) = self.tables.around(path).next().cloned() else { return Ok(Fate::OutsideTables) };
+        if self.is_left_out(there) {
+            return Ok(Fate::OutsideTables);
+        }
+        if self.rules.delete_foreign {
+            return self.remove(there, false, changes).map(|()| Fate::Removed);
+        }
+        if is_temporary(&path.as_str()[table.as_str().len()..]) || self.is_relocated(&table)? {
+            return Ok(Fate::OutsideTables);
+        }
+        changes.foreign_in_tables += u64::from(is_file);
+        if let Some(commit) = self.tables.commit(there).filter(|commit| commit.role != Role::Marker) {
+            self.commits.entry(commit.table).or_insert_with(|| path.clone());
+        }
+        Ok(Fate::Stays)
+    }
+
+    /// Notes that a write would replace somebody else's file with other contents.
+    pub(crate) fn add_replaced(&mut self, there: &Listed) -> Result<(), TransferError> {
+        if let Some(commit) = self.tables.commit(there).filter(|commit| commit.role.version().is_some())
+            && !self.rules.delete_foreign
+            && !self.is_relocated(&commit.table)?
+        {
+            self.commits.entry(commit.table).or_insert_with(|| there.path.clone());
+        }
+        Ok(())
+    }
+
+    /// Removes from the plan all writes into tables that have foreign commits, and reports those tables. The report
+    /// also holds back the pass's removals.
+    pub(crate) fn stop_tables(self, changes: &mut Changes) -> Result<(), TransferError> {
+        let shared = self.shared;
+        for (table, commit) in self.commits {
+            let mut has_writes = false;
+            for_rows_below(&shared.steps.writes, &[table], |row| {
+                has_writes |= !row.entry.is_directory();
+                shared.steps.writes.remove(&row.path)?;
+                shared.report(&row.path, FileReason::Refused, WITHHELD)
+            })?;
+            if has_writes || !self.rules.accepts_later_commits {
+                shared.report(&commit, FileReason::Refused, COMMIT)?;
+                changes.stopped_tables += 1;
+            }
+        }
+        Ok(())
+    }
+}

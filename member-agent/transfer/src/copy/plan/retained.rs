@@ -1,0 +1,97 @@
+//! Entries that a pass leaves at the target although the source's listing lacks them: those that a filter excludes or
+//! the source leaves out, and all of them if the pass must not delete.
+//!
+//! They leave the mirror's manifest, which remains that of the source. They stay in the journal, so that a later pass can
+//! remove them, or need not transfer them again.
+
+use std::sync::Arc;
+
+use fluvial_base::manifest::{RelativePath, lookup};
+use fluvial_base::source_filter::Matcher;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::TransferError;
+use crate::backend::raw_keys;
+use crate::copy::job::Mode;
+use crate::copy::state::shared::Shared;
+use crate::gate::Permit;
+use crate::kept::Method;
+use crate::records::listing::Listed;
+
+pub(crate) const FOREIGN: &str = "Fluvial did not put it at the target, so it stays";
+/// The directory that `fsck` keeps at the top of a volume. It is neither removed nor reported.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
+
+/// Plans the entries that stay. It must be given entries in path order.
+pub(crate) struct Retained<'a> {
+    shared: &'a Shared,
+    filters: Vec<(&'a RelativePath, Matcher)>,
+    /// The directories whose removal is planned, and that may enclose the next entry.
+    leaving: Vec<RelativePath>,
+}
+
+impl<'a> Retained<'a> {
+    pub(crate) fn new(shared: &'a Shared) -> Result<Self, TransferError> {
+        let mut filters = Vec::new();
+        for (top, filter) in &shared.job.filters {
+            filters.push((top, filter.compile().map_err(|error| TransferError::BadJob { what: error.to_string() })?));
+        }
+        filters.sort_by_key(|(top, _)| std::cmp::Reverse(top.depth()));
+        Ok(Self { shared, filters, leaving: Vec::new() })
+    }
+
+    /// Whether the filter of the innermost source around an entry would keep it out of the listing.
+    pub(crate) fn is_excluded(&self, there: &Listed) -> bool {
+        if let Some(key) = raw_keys::key_of(&there.path) {
+            return self.excludes_key(&key);
+        }
+        let is_directory = there.entry.is_directory();
+        let source = self.filters.iter().find_map(|(top, matcher)| Some((there.path.strip_prefix(top)?, matcher)));
+        source.is_some_and(|(path, matcher)| {
+            matcher.skips(path.as_str(), is_directory) || !matcher.includes(path.as_str(), is_directory)
+        })
+    }
+
+    /// [`Self::is_excluded`] for a name that need not be a valid path. That of a marker ends with a slash.
+    pub(crate) fn excludes_key(&self, key: &str) -> bool {
+        let is_marker = key.ends_with('/');
+        let source = self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, key)?, matcher)));
+        source.is_some_and(|(key, matcher)| {
+            let name = key.trim_end_matches('/');
+            matcher.skips(name, is_marker) || !matcher.includes(name, is_marker)
+        })
+    }
+
+    /// Notes that the removal of a directory is planned.
+    pub(crate) fn note_removal(&mut self, directory: &RelativePath) {
+        self.leaving.retain(|above| directory.strip_prefix(above).is_some());
+        self.leaving.push(directory.clone());
+    }
+
+    /// Leaves an entry where it is, with the directories above it.
+    pub(crate) fn add(&mut self, there: &Listed) -> Result<(), TransferError> {
+        let Shared { job, steps, blocks, .. } = self.shared;
+        for above in self.leaving.drain(..).filter(|above| there.path.strip_prefix(above).is_some()) {
+            steps.cancel_removal(&above)?;
+        }
+        if let Mode::Mirror { previous: Some(root), .. } = job.mode
+            && job.keep.is_some()
+            && !matches!(lookup(root, &there.path, &blocks.getter()), Ok(None))
+        {
+            steps.retain(&there.path)?;
+        }
+        Ok(())
+    }
+}
+
+/// Saves the files that leave the manifest for the kept versions, which look for them in the area from now on.
+pub(crate) async fn set_aside(shared: &Arc<Shared>, _: &Permit) -> Result<(), TransferError> {
+    let mut after = None;
+    loop {
+        let page = shared.steps.retained(after.as_ref())?;
+        let Some(last) = page.last() else { return Ok(()) };
+        after = Some(last.clone());
+        let saves: Vec<_> = page.iter().map(|path| shared.set_aside(path, None, Method::Copy)).collect();
+        stream::iter(saves).buffer_unordered(shared.job.streams).try_collect::<()>().await?;
+    }
+}

@@ -1,0 +1,93 @@
+//! Reads a sample of the files that a plan would write, to estimate how much of them a relay would send.
+//!
+//! The slices are evenly spaced over all bytes, so each kind of file counts by its share of the bytes. The sample
+//! crosses the priced line, so it takes at most a hundredth of them.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::copy::state::shared::Shared;
+use crate::records::listing::{Listed, Rows};
+
+const MAX_SLICES: u64 = 16;
+const MIN_SLICE_BYTES: u64 = 4 << 10;
+const MAX_SLICE_BYTES: u64 = 256 << 10;
+
+struct Slice {
+    file: Listed,
+    offset: u64,
+    length: u64,
+    /// For how many of the evenly spaced places it stands.
+    weight: u64,
+}
+
+/// How many slices are read of so many bytes, and their length.
+fn shape(total_bytes: u64) -> (u64, u64) {
+    let budget = total_bytes / 100;
+    let length = (budget / MAX_SLICES).clamp(MIN_SLICE_BYTES, MAX_SLICE_BYTES);
+    ((budget / length).min(MAX_SLICES), length)
+}
+
+/// What a relay would send, in per cent. `None` if the job takes no sample, or none of it could be read.
+pub(crate) async fn relayed_percent(shared: &Arc<Shared>) -> Result<Option<u64>, TransferError> {
+    let Some(sampler) = shared.job.sampler else { return Ok(None) };
+    let slices = shared.blocking(choose).await?;
+    let reads = slices.iter().map(|slice| shared.read(&slice.file, slice.offset, slice.length));
+    let results = join_all(reads).await.into_iter().zip(&slices);
+    let read: Vec<_> = results.filter_map(|(data, slice)| Some((data.ok()?, slice.weight))).collect();
+    blocking(move || {
+        let percents = read.iter().map(|(data, weight)| weight * sampler(data.clone()) * 100 / data.len() as u64);
+        Ok(percents.sum::<u64>().checked_div(read.iter().map(|(_, weight)| weight).sum()))
+    })
+    .await
+}
+
+fn choose(shared: &Shared) -> Result<Vec<Slice>, TransferError> {
+    let total_bytes = shared.steps.writes.sums()?.bytes;
+    let (count, length) = shape(total_bytes);
+    let mut slices: Vec<Slice> = Vec::new();
+    if count == 0 {
+        return Ok(slices);
+    }
+    let step = total_bytes.div_ceil(count);
+    let mut rows = Rows::of(&shared.steps.writes);
+    // The distance from the beginning of the current file to the next place.
+    let mut ahead = step / 2;
+    while let Some(row) = rows.next()? {
+        let size = row.entry.totals().bytes;
+        while ahead < size {
+            let offset = ahead / length * length;
+            match slices.last_mut() {
+                Some(last) if last.file.path == row.path && last.offset == offset => last.weight += 1,
+                _ => slices.push(Slice { file: row.clone(), offset, length: length.min(size - offset), weight: 1 }),
+            }
+            ahead += step;
+        }
+        ahead -= size;
+    }
+    slices.retain(|slice| slice.file.mount != Listed::NOWHERE);
+    Ok(slices)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Promise: routes/through-suggested
+    #[test]
+    fn a_sample_takes_at_most_a_hundredth_and_four_mebibytes() {
+        let cases = [
+            (0, (0, 4096)),
+            (400_000, (0, 4096)),
+            (1_000_000, (2, 4096)),
+            (16_000_000, (16, 10_000)),
+            (1 << 40, (16, 256 << 10)),
+        ];
+        for (total_bytes, expected) in cases {
+            assert_eq!(shape(total_bytes), expected, "{total_bytes}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Keeps the compaction and vacuum of tables from stopping a pass that would remove too many files.
+//!
+//! A removal from a table is *routine* if the table's commits show that the file is no longer needed. It then does not
+//! count against the default limit. Any other removal is *doubtful*: a follower leaves it to a later pass, and copies
+//! the new commits meanwhile. Commits are read only if the limit would be exceeded.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::RelativePath;
+use fluvial_base::transfer::{Changes, Refusal};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use percent_encoding::percent_decode_str;
+use serde::Deserialize;
+
+use crate::TransferError;
+use crate::copy::remove;
+use crate::copy::state::shared::Shared;
+use crate::copy::state::steps::Owner;
+use crate::copy::state::tables::for_rows_below;
+use crate::records::listing::Listed;
+use crate::records::table_formats::{Commit, DELTA, LANCE, Role};
+
+/// The limits on how many of a table's commits are read, starting from the newest.
+const MAX_COMMITS: usize = 2000;
+const MAX_BYTES: u64 = 64 << 20;
+const CONCURRENT_READS: usize = 16;
+
+/// A table that the source still has, and that loses files.
+struct Losing {
+    removals: Vec<Listed>,
+    /// The source's commits, from the newest.
+    commits: Vec<(Listed, Commit)>,
+}
+
+/// If a plan would remove too many files, stops counting the removals that are routine maintenance of tables.
+pub(crate) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Result<(), TransferError> {
+    let Some(rules) = shared.job.mode.rules() else { return Ok(()) };
+    let removes_too_many = |plan: &Changes| {
+        matches!(rules.refusal(plan), Some(Refusal::TooManyDeletions | Refusal::TooManyRecentDeletions))
+    };
+    if !removes_too_many(planned) {
+        return Ok(());
+    }
+    if rules.max_delete.is_none() {
+        planned.vacuumed += shared.blocking(foreign_in_tables).await?;
+    }
+    let mut doubtful = Vec::new();
+    for table in shared.blocking(losing_tables).await? {
+        let evidence = if rules.max_delete.is_none() { Some(evidence(shared, &table).await?) } else { None };
+        for there in table.removals {
+            match &evidence {
+                _ if shared.steps.owner(&there.path)? == Owner::Other => {}
+                Some(evidence) if evidence.is_routine(&there.path) => planned.vacuumed += 1,
+                _ => doubtful.push(there.path),
+            }
+        }
+    }
+    let count = doubtful.len() as u64;
+    let without = Changes { removed: planned.removed.saturating_sub(count), doubtful: count, ..*planned };
+    if rules.defers_doubtful && removes_too_many(planned) && !removes_too_many(&without) {
+        shared.blocking(move |shared| doubtful.iter().try_for_each(|path| defer(shared, path))).await?;
+        *planned = without;
+    }
+    Ok(())
+}
+
+/// Counts the foreign files that the pass removes from the source's tables. They are often most of a table, as after an undo,
+/// and the option `deleteForeign` is the consent to their removal.
+fn foreign_in_tables(shared: &Shared) -> Result<u64, TransferError> {
+    let mut count = 0;
+    for early in [true, false] {
+        remove::for_files(shared, early, |there| {
+            let is_in_table = shared.source_tables.around(&there.path).next().is_some();
+            count += u64::from(is_in_table && shared.steps.owner(&there.path)? == Owner::Other);
+            Ok(())
+        })?;
+    }
+    Ok(count)
+}
+
+fn defer(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
+    if shared.listing.reported(path)? == Some(FileReason::Removed) {
+        shared.listing.clear_report(path)?;
+    }
+    shared.steps.keep(path)
+}
+
+/// Finds the tables that lose files. Tables that lose their newest commit are left out, because no vacuum removes that
+/// commit.
+fn losing_tables(shared: &Shared) -> Result<Vec<Losing>, TransferError> {
+    let (tables, mut removals) = (&shared.source_tables, BTreeMap::<_, Vec<_>>::new());
+    if tables.is_empty() {
+        return Ok(Vec::new());
+    }
+    remove::for_files(shared, false, |there| {
+        if let Some(table) = tables.versioned_around(&there.path)
+            && shared.steps.is_counted_loss(&there.path)?
+        {
+            removals.entry(table.clone()).or_default().push(there);
+        }
+        Ok(())
+    })?;
+    let mut losing = Vec::new();
+    for (table, removals) in removals {
+        let mut commits = Vec::new();
+        for_rows_below(&shared.listing, std::slice::from_ref(&table), |row| {
+            commits.extend(
+                tables.commit(&row).filter(|it| it.table == table && it.role != Role::Marker).map(|it| (row, it)),
+            );
+            Ok(())
+        })?;
+        commits.sort_by_key(|(_, commit)| std::cmp::Reverse(commit.role.version()));
+        let lost = removals.iter().filter_map(|there| tables.commit(there)?.role.version()).max();
+        if commits.first().is_some_and(|(_, newest)| newest.role.version() >= lost) {
+            losing.push(Losing { removals, commits });
+        }
+    }
+    Ok(losing)
+}
+
+/// What a table's commits say about its files.
+struct Evidence {
+    /// The version before which no commit is needed.
+    snapshot: Option<u128>,
+    data: Data,
+}
+
+enum Data {
+    /// The names of the files that Delta's commits remove.
+    Removed(HashSet<String>),
+    /// The names of the lost files that Lance's newest manifest still has.
+    Needed(HashSet<String>),
+    Unknown,
+}
+
+fn name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+impl Evidence {
+    fn is_routine(&self, path: &RelativePath) -> bool {
+        match (Commit::at(path).map(|commit| commit.role), &self.data) {
+            (Some(role), _) => role == Role::Summary || role.version().is_some_and(|it| Some(it) < self.snapshot),
+            (None, Data::Removed(names)) => names.contains(name(path.as_str())),
+            (None, Data::Needed(names)) => !names.contains(name(path.as_str())),
+            (None, Data::Unknown) => false,
+        }
+    }
+}
+
+async fn evidence(shared: &Shared, table: &Losing) -> Result<Evidence, TransferError> {
+    let snapshot = table.commits.iter().find(|(_, commit)| matches!(commit.role, Role::Snapshot(_)));
+    let data = match (table.commits[0].1.format.name, snapshot) {
+        (DELTA, _) => {
+            let logs = table.commits.iter().filter(|(_, it)| matches!(it.role, Role::Log(_))).map(|(row, _)| row);
+            let mut room = MAX_BYTES;
+            let fits = |row: &&Listed| room.checked_sub(row.size()).map(|left| room = left).is_some();
+            let reads: Vec<_> = logs.take(MAX_COMMITS).take_while(fits).map(|row| read(shared, row)).collect();
+            let logs: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+            Data::Removed(removed_by(logs.iter().rev().flatten()))
+        }
+        (LANCE, Some((row, _))) if row.size() <= MAX_BYTES => match read(shared, row).await? {
+            Some(manifest) => Data::Needed(named_in(&manifest, &table.removals)),
+            None => Data::Unknown,
+        },
+        _ => Data::Unknown,
+    };
+    Ok(Evidence { snapshot: snapshot.and_then(|(_, commit)| commit.role.version()), data })
+}
+
+/// Reads a commit file. Returns `None` if it cannot be read, in which case it excuses no removal.
+async fn read(shared: &Shared, row: &Listed) -> Result<Option<Bytes>, TransferError> {
+    if row.mount == Listed::NOWHERE {
+        return Ok(None);
+    }
+    let (backend, path) = shared.source(row);
+    match backend.read(&path, None, 0, row.size()).await {
+        Err(error) if error.is_transient() => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
+#[derive(Deserialize)]
+struct Action {
+    add: Option<NamedFile>,
+    remove: Option<NamedFile>,
+}
+
+#[derive(Deserialize)]
+struct NamedFile {
+    path: String,
+}
+
+/// The names of the files that the given Delta commits remove and do not add again. The commits must be in order,
+/// oldest first.
+fn removed_by<'a>(commits: impl Iterator<Item = &'a Bytes>) -> HashSet<String> {
+    let decoded = |file: &NamedFile| percent_decode_str(name(&file.path)).decode_utf8_lossy().into_owned();
+    let mut removed = HashSet::new();
+    for commit in commits {
+        let actions: Vec<Action> =
+            serde_json::Deserializer::from_slice(commit).into_iter().map_while(Result::ok).collect();
+        removed.extend(actions.iter().filter_map(|action| action.remove.as_ref()).map(decoded));
+        for added in actions.iter().filter_map(|action| action.add.as_ref()) {
+            removed.remove(&decoded(added));
+        }
+    }
+    removed
+}
+
+/// The names of those `files` that a Lance manifest may still need. A manifest has the names of data files as text, but
+/// refers to other files only by numbers.
+fn named_in(manifest: &[u8], files: &[Listed]) -> HashSet<String> {
+    const SUFFIX: &str = ".lance";
+    let names: HashSet<&str> = files.iter().map(|file| name(file.path.as_str())).collect();
+    let lengths: HashSet<usize> = names.iter().map(|name| name.len()).collect();
+    let ends = manifest.windows(SUFFIX.len()).enumerate().filter(|(_, it)| *it == SUFFIX.as_bytes());
+    let found = ends.flat_map(|(at, _)| {
+        let end = at + SUFFIX.len();
+        lengths.iter().filter_map(move |length| str::from_utf8(&manifest[end.checked_sub(*length)?..end]).ok())
+    });
+    let unknown = names.iter().copied().filter(|name| !name.ends_with(SUFFIX) && !name.ends_with(".txn"));
+    found.filter(|it| names.contains(it)).chain(unknown).map(str::to_owned).collect()
+}

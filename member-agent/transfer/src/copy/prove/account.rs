@@ -1,0 +1,226 @@
+//! Makes the [`Account`] of a pass from the source's listing, the target's listing after the pass, the journal and the report.
+//!
+//! [`begin`] classifies what only the target has, and completes the report, so that every difference has a row. A row for a
+//! directory covers the entries below it that have no row of their own. [`finish`] classifies the source's entries once
+//! the report is final. The totals of both ends come from the listings, so a mistake shows as an account that does not add up.
+
+use fluvial_base::account::{Account, Class};
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::RelativePath;
+
+use crate::TransferError;
+use crate::backend::{raw_keys, skipped};
+use crate::copy::job::CopyReport;
+use crate::copy::plan::retained::{FOREIGN, LOST_AND_FOUND, Retained};
+use crate::copy::state::shared::Shared;
+use crate::copy::state::verbatim;
+use crate::records::listing::scope::Scope;
+use crate::records::listing::{Listed, Listing};
+
+const EXCLUDED: &str = "the filter excludes it, so it stays at the target as it is";
+const RETAINED: &str = "it has left the source, and was not removed from the target";
+
+/// Counts and reports the entries that only the target has. They are all among the `unsettled` paths.
+pub(crate) fn begin(
+    shared: &Shared,
+    at_target: &Listing,
+    unsettled: &[RelativePath],
+) -> Result<Account, TransferError> {
+    report_losses(shared)?;
+    let account = Account { target: at_target.sums()?.files, ..Account::default() };
+    let mut extras = Extras { shared, at_target, filters: Retained::new(shared)?, enclosing: Vec::new(), account };
+    let scope = Scope::around(unsettled);
+    let mut wanted = scope.rows(&shared.listing);
+    let mut found = scope.rows(at_target);
+    while let Some(there) = found.next()? {
+        let row = wanted.seek(&there.path)?;
+        extras.add(&there, row.as_ref())?;
+    }
+    at_target.for_each_reported(|file| extras.add_unlisted(&file))?;
+    Ok(extras.account)
+}
+
+/// Counts the source's entries, and gives the report its account.
+pub(crate) fn finish(
+    shared: &Shared,
+    at_target: &Listing,
+    mut account: Account,
+    report: CopyReport,
+) -> Result<CopyReport, TransferError> {
+    account.source = shared.listing.sums()?.files;
+    account.equal = account.source;
+    shared.listing.for_each_reported(|file| {
+        let class = Class::of(file.reason);
+        if !class.is_lacking() {
+            return Ok(());
+        }
+        let row = shared.listing.entry_named(&file.path)?;
+        let there = at_target.entry_named(&file.path)?;
+        if is_refused_removal(file.reason, row.as_ref(), there.as_ref()) {
+            return Ok(());
+        }
+        // What the listing has left out, or has only as a directory, is not in its sums yet.
+        let is_listed = row.is_some_and(|row| !row.entry.is_directory());
+        if is_listed {
+            account.equal -= 1;
+        } else {
+            account.source += 1;
+        }
+        account.add(class, 1);
+        // A key that is left out is reported under its own name, and not under the path that a listing has for it. So
+        // is a file that is a raw key only at the target.
+        let may_be_key = file.reason == FileReason::Unsupported || (is_listed && file.reason.is_failure());
+        let has_key = may_be_key && at_target.get_raw(&file.path)?.is_some();
+        let has_entry = has_key || there.is_some_and(|there| !there.entry.is_directory());
+        let has_unlisted = at_target.reason_of(&file.path)? == Some(FileReason::Unsupported);
+        account.outdated += u64::from(has_entry || has_unlisted);
+        Ok(())
+    })?;
+    account.lost_attributes = report.files.count(FileReason::MetadataDropped);
+    account.record(&report.changes);
+    if report.stopped_by.is_some() || !shared.job.mode.is_in_place() {
+        // The removals in such a report were only planned, or are those since the previous copy.
+        account.removed = shared.tally().all_removed();
+    }
+    if !account.adds_up() {
+        tracing::warn!(?account, "the account of a copy does not add up to its listings");
+    }
+    Ok(CopyReport { account: Some(account), ..report })
+}
+
+/// Adds the attributes that files have lost in earlier runs and passes to the report.
+pub(crate) fn report_losses(shared: &Shared) -> Result<(), TransferError> {
+    let mut after = None;
+    loop {
+        let page = shared.journal.losses(&shared.job.id, after.as_ref())?;
+        let Some((last, _)) = page.last() else { return Ok(()) };
+        after = Some(last.clone());
+        for (path, message) in page {
+            // A plan's row says that the file would be written again, which may mend it.
+            let is_planned = shared.job.dry_run && shared.listing.reported(&path)?.is_some();
+            if !is_planned && shared.listing.get(&path)?.is_some() {
+                shared.report(&path, FileReason::MetadataDropped, &message)?;
+            }
+        }
+    }
+}
+
+/// Whether a failure concerns an entry that only the target has, and so none of the source.
+fn is_refused_removal(reason: FileReason, row: Option<&Listed>, there: Option<&Listed>) -> bool {
+    reason == FileReason::Refused && row.is_none() && there.is_some()
+}
+
+/// Classifies the entries that only the target has. It must be given them in path order.
+struct Extras<'a> {
+    shared: &'a Shared,
+    at_target: &'a Listing,
+    filters: Retained<'a>,
+    /// The directories around the next entry that have a row in the report, outermost first.
+    enclosing: Vec<(RelativePath, FileReason)>,
+    account: Account,
+}
+
+impl Extras<'_> {
+    /// Counts an entry of the target unless it is accounted for at the source, which has `row` at its path.
+    fn add(&mut self, there: &Listed, row: Option<&Listed>) -> Result<(), TransferError> {
+        let Shared { job, listing, .. } = self.shared;
+        let path = &there.path;
+        let is_directory = there.entry.is_directory();
+        self.enclosing.retain(|(directory, _)| path.strip_prefix(directory).is_some());
+        let own_row = listing.reported(path)?;
+        let is_lacking = own_row
+            .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(there)))
+            || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
+            || verbatim::is_copy_of_failed_file(self.shared, path)?;
+        if is_lacking || row.is_some_and(|row| row.entry.is_directory() == is_directory) {
+            // What the source has in such a directory is unknown, unless only an object of the same name is left out.
+            let hides_entries =
+                |reason: &FileReason| is_directory && is_lacking && (row.is_none() || reason.is_failure());
+            self.enclosing.extend(own_row.filter(hides_entries).map(|reason| (path.clone(), reason)));
+            return Ok(());
+        }
+        if is_directory && job.is_volume && path.as_str() == LOST_AND_FOUND {
+            return Ok(());
+        }
+        if verbatim::stands_for_directory(self.shared, path)? && !self.filters.is_excluded(there) {
+            self.account.target -= 1;
+            return Ok(());
+        }
+
+        let (reason, message) = self.classify(there, own_row)?;
+        let has_children = is_directory && self.at_target.has_children(path)?;
+        if !is_directory {
+            self.account.add(Class::of(reason), 1);
+        } else if !has_children && !self.at_target.has_marker(path)? {
+            self.account.extra_directories += 1;
+        }
+        // A cutover leaves each foreign path of the report out of the dataset. So a directory that merely holds foreign
+        // files gets no row, and those files are named one by one.
+        let needs_row =
+            own_row.is_none() && !(has_children && reason == FileReason::Foreign) && !self.is_covered(path, reason)?;
+        if needs_row {
+            self.shared.report(path, reason, message)?;
+        }
+        if has_children && (needs_row || own_row == Some(reason)) {
+            self.enclosing.push((path.clone(), reason));
+        }
+        Ok(())
+    }
+
+    /// Whether the row of a directory around an entry says all that the entry's own row would.
+    fn is_covered(&self, path: &RelativePath, reason: FileReason) -> Result<bool, TransferError> {
+        // A marker is listed apart from its directory.
+        for directory in std::iter::successors(raw_keys::marked_directory(path), RelativePath::parent) {
+            if let Some(above) = self.shared.listing.reported(&directory)? {
+                return Ok(above == reason);
+            }
+        }
+        Ok(self.enclosing.last().is_some_and(|(_, above)| *above == reason || Class::of(*above).is_lacking()))
+    }
+
+    /// Why an entry that the source lacks is at the target. `own_row` is what the report says about it already.
+    fn classify(
+        &self,
+        there: &Listed,
+        own_row: Option<FileReason>,
+    ) -> Result<(FileReason, &'static str), TransferError> {
+        let Shared { job, journal, .. } = self.shared;
+        if own_row == Some(FileReason::Foreign) {
+            return Ok((FileReason::Foreign, FOREIGN));
+        }
+        if self.filters.is_excluded(there) {
+            return Ok((FileReason::Excluded, EXCLUDED));
+        }
+        let is_recorded = journal.done_file(&job.id, &there.path)?.is_some()
+            || journal.has_intent(&job.id, &there.path)?
+            || verbatim::is_own_marker(self.shared, there)?;
+        Ok(if is_recorded { (FileReason::Retained, RETAINED) } else { (FileReason::Foreign, FOREIGN) })
+    }
+
+    /// Counts a row of the target's own report if it is an entry that listings cannot hold, such as a special file.
+    fn add_unlisted(&mut self, file: &ReportedFile) -> Result<(), TransferError> {
+        // The row may be older than the pass, which has written a file in its place.
+        let is_replaced = self.at_target.entry_named(&file.path)?.is_some_and(|there| !there.entry.is_directory());
+        let is_volumes_own = self.shared.job.is_volume && file.path == LOST_AND_FOUND;
+        if file.reason != FileReason::Unsupported || is_replaced || is_volumes_own {
+            return Ok(());
+        }
+        self.account.target += 1;
+        let own_row = self.shared.listing.reason_of(&file.path)?;
+        if own_row.is_some_and(|reason| Class::of(reason).is_lacking()) {
+            return Ok(());
+        }
+        let (reason, message) = if self.filters.excludes_key(&skipped::name_for_filters(file)) {
+            (FileReason::Excluded, EXCLUDED)
+        } else if verbatim::is_recorded(self.shared, &file.path)? {
+            (FileReason::Retained, RETAINED)
+        } else {
+            (FileReason::Foreign, FOREIGN)
+        };
+        self.account.add(Class::of(reason), 1);
+        if own_row.is_none() {
+            self.shared.listing.report(&ReportedFile::new(&file.path, reason, message))?;
+        }
+        Ok(())
+    }
+}

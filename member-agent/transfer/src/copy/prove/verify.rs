@@ -1,0 +1,165 @@
+//! The last step of a pass: compares the target's listing with the journal and the source's listing, and builds the manifest
+//! of what the target has.
+
+use std::cell::RefCell;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::{Built, Edit, Entry, RelativePath, Root, TreeBuilder};
+
+use crate::TransferError;
+use crate::backend::raw_keys;
+use crate::copy::list::last_pass;
+use crate::copy::state::shared::Shared;
+use crate::copy::write::directories::{OWNER, final_mode};
+use crate::error::NAMED_PATHS;
+use crate::records::listing::scope::{MAX_CHANGES, Scope};
+use crate::records::listing::{Listed, Listing, built};
+
+pub(crate) struct Verified {
+    /// The manifest of the target. After an incomplete pass it also has the files that are yet to be removed.
+    pub(crate) manifest: Built,
+    /// The root that a scan of the same files finds.
+    pub(crate) listed_root: Root,
+    /// The paths at which the target differs from the source's listing. Collection stops at one path more than a scope
+    /// can hold.
+    pub(crate) unsettled: Vec<RelativePath>,
+}
+
+/// Builds the manifest of the target. A file that differs from what was written fails a new copy, and is reported for a
+/// mirror.
+pub(crate) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) -> Result<Verified, TransferError> {
+    let (blocks, scope) = (&shared.blocks, Scope::of(&shared.listing, at_target)?);
+    if let (Some(last), Scope::Only(paths)) = (shared.last_pass, &scope) {
+        let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
+        let mut listed_edits = edits.clone();
+        let unsettled = compare(shared, at_target, &scope, is_complete, |path, entry, as_listed| {
+            let at = paths.partition_point(|other| other < path);
+            (edits[at].1, listed_edits[at].1) = (Some(entry), Some(as_listed));
+            Ok(())
+        })?;
+        if let Some((manifest, listed)) = blocks.patch(last.root, &edits).zip(blocks.patch(last.listed, &listed_edits))
+        {
+            return Ok(Verified { manifest, listed_root: listed.root, unsettled });
+        }
+    }
+    let is_patched_next = last_pass::is_wanted(shared)?;
+    blocks.in_batches(|put| {
+        let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
+        let mut listed_tree = TreeBuilder::new(|_, bytes: Vec<u8>| if is_patched_next { put(bytes) } else { Ok(()) });
+        let unsettled = compare(shared, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
+            tree.push(path, entry).and_then(|()| listed_tree.push(path, as_listed)).map_err(built)
+        })?;
+        Ok(Verified {
+            manifest: tree.finish().map_err(built)?,
+            listed_root: listed_tree.finish().map_err(built)?.root,
+            unsettled,
+        })
+    })
+}
+
+/// Whether a real directory has the wanted mode. If the directory gets its final mode only at the commit, that mode is
+/// entered in the listing now.
+fn has_mode(
+    shared: &Shared,
+    at_target: &Listing,
+    row: &Listed,
+    there: &Listed,
+    wanted: &Entry,
+) -> Result<bool, TransferError> {
+    let (&Entry::Directory { mode }, true) = (wanted, shared.target.capabilities().has_directories()) else {
+        return Ok(true);
+    };
+    let entry = Entry::Directory { mode: final_mode(shared, mode) };
+    if there.entry != entry
+        && there.entry == (Entry::Directory { mode: mode | OWNER })
+        && shared.steps.writes.get(&there.path)?.is_some()
+    {
+        return at_target.put(&[Listed { entry, ..there.clone() }]).map(|()| true);
+    }
+    Ok(there.entry == entry || shared.may_be_default_mode(row, mode))
+}
+
+/// Calls `verified` with each entry of the manifest, and with the entry that a scan would find for it. Returns the
+/// unsettled paths.
+fn compare(
+    shared: &Shared,
+    at_target: &Listing,
+    scope: &Scope,
+    is_complete: bool,
+    mut verified: impl FnMut(&RelativePath, Entry, Entry) -> Result<(), TransferError>,
+) -> Result<Vec<RelativePath>, TransferError> {
+    let Shared { job, journal, listing, .. } = shared;
+    let unsettled = RefCell::new(Vec::new());
+    let check_again = |path: &RelativePath| {
+        let mut unsettled = unsettled.borrow_mut();
+        if unsettled.len() <= MAX_CHANGES {
+            unsettled.push(path.clone());
+        }
+    };
+    let (mut missing, mut extra, mut different) = (Vec::new(), Vec::new(), Vec::new());
+    let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
+        if listing
+            .reported(&path)?
+            .is_some_and(|known| known.is_failure() || matches!(known, FileReason::Vanished | FileReason::Busy))
+        {
+            return Ok(());
+        }
+        if !job.mode.is_in_place() {
+            if paths.len() < NAMED_PATHS {
+                paths.push(path);
+            }
+        } else if reason == FileReason::Missing && path.as_str().contains(|c: char| c == '\\' || c.is_control()) {
+            shared.report(
+                &path,
+                reason,
+                "the store has not kept this name: it does not list the file after writing it",
+            )?;
+        } else if reason != FileReason::Foreign {
+            shared.report(&path, reason, "somebody else changed it at the target during the pass")?;
+        }
+        Ok::<_, TransferError>(())
+    };
+
+    let mut not_found = |row: Listed| {
+        check_again(&row.path);
+        // In an object store, a directory does not exist if all of its files were left out.
+        if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, FileReason::Missing) }
+    };
+    let (mut found, mut wanted, mut recorded) =
+        (scope.rows(at_target), scope.rows(listing), journal.done_files(&job.id, scope));
+    while let Some(there) = found.next()? {
+        let row = wanted.seek_past(&there.path, &mut not_found)?;
+        let done = recorded.seek(&there.path)?.filter(|done| {
+            if done.entry.is_directory() { there.entry.is_directory() } else { done.target_tag == there.tag }
+        });
+        match (&row, &done) {
+            (Some(row), Some(done))
+                if shared.is_unchanged(row, done) && has_mode(shared, at_target, row, &there, &done.entry)? => {}
+            _ => check_again(&there.path),
+        }
+        match done {
+            // No manifest has a raw key. A marker that the source does not list may stand for one of its directories.
+            Some(_) if raw_keys::is_raw(&there.path) => {}
+            None if row.is_none() && raw_keys::marked_directory(&there.path).is_some() => {}
+            Some(done) if row.is_some() || !is_complete => {
+                let as_listed = row.filter(|row| shared.has_listed_metadata(row)).map(|row| row.entry);
+                let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());
+                verified(&there.path, done.entry, as_listed)?;
+            }
+            _ if row.is_some() => note(&mut different, there.path, FileReason::Different)?,
+            _ => note(&mut extra, there.path, FileReason::Foreign)?,
+        }
+    }
+    while let Some(row) = wanted.next()? {
+        not_found(row)?;
+    }
+    if !(missing.is_empty() && extra.is_empty() && different.is_empty()) {
+        return Err(TransferError::TargetMismatch {
+            backend: shared.target.name().to_owned(),
+            missing,
+            extra,
+            different,
+        });
+    }
+    Ok(unsettled.into_inner())
+}

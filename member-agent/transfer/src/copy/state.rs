@@ -1,0 +1,10 @@
+//! What the stages of a pass share: its listings, its planned steps, and the rules that hold in every stage.
+
+pub(crate) mod buffered;
+pub(crate) mod failures;
+pub(crate) mod listings;
+pub(crate) mod modes;
+pub(crate) mod shared;
+pub(crate) mod steps;
+pub(crate) mod tables;
+pub(crate) mod verbatim;

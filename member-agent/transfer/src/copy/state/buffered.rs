@@ -1,0 +1,138 @@
+//! Data that has been read from the source and is not yet in the journal.
+//!
+//! Reading the data again would cost egress fees. It is therefore kept through an outage of the target, and a pass that
+//! fails or is paused writes it out first.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use fluvial_base::causes::chain;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use crate::TransferError;
+use crate::copy::progress::Meter;
+
+/// How long a cancelled or paused copy goes on writing what it has read.
+pub const STOP_LIMIT: Duration = Duration::from_secs(5);
+/// How long data waits in memory for the target. The pass then fails, and frees its slot for other copies.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(120);
+/// The pause between rounds of attempts, each of which has the backend's own back-off.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A copy of the error, if it means that a server is unavailable for now.
+fn outage(error: &TransferError) -> Option<TransferError> {
+    match error {
+        TransferError::Unreachable { op, backend, why } => {
+            Some(TransferError::Unreachable { op, backend: backend.clone(), why: why.clone() })
+        }
+        TransferError::Server { op, backend, path, status, code } if error.is_transient() && !error.lost_part() => {
+            let (backend, path, code) = (backend.clone(), path.clone(), code.clone());
+            Some(TransferError::Server { op, backend, path, status: *status, code })
+        }
+        _ => None,
+    }
+}
+
+/// Tracks the buffers that one run holds. Clones track the same buffers.
+#[derive(Clone, Default)]
+pub(crate) struct Buffered {
+    held: TaskTracker,
+    ending: CancellationToken,
+    failed: CancellationToken,
+    failure: Arc<Mutex<Option<TransferError>>>,
+}
+
+impl Buffered {
+    /// Runs a read of the source. Once the run is ending, the read is cancelled and this future never completes.
+    pub(crate) async fn read<T>(&self, read: impl Future<Output = T>) -> T {
+        match self.ending.run_until_cancelled(read).await {
+            Some(done) => done,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the run is ending.
+    pub(crate) async fn ending(&self) {
+        self.ending.cancelled().await;
+    }
+
+    /// Counts a buffer until the result is dropped.
+    pub(crate) fn hold(&self) -> TaskTrackerToken {
+        self.held.token()
+    }
+
+    /// Ends all reads, and waits up to `limit` for the buffers to be written. The run must end afterwards.
+    pub(crate) async fn drain(&self, limit: Duration) {
+        self.ending.cancel();
+        self.held.close();
+        if timeout(limit, self.held.wait()).await.is_err() {
+            tracing::debug!(buffers = self.held.len(), "dropping data that the target has not taken");
+        }
+    }
+
+    /// Call this before returning an error that ends the run. If the error is an outage, it first lets the other
+    /// buffers be written. The caller must hold no buffer.
+    pub(crate) async fn before_failing(&self, error: Option<&TransferError>) {
+        let Some(error) = error.and_then(outage) else { return };
+        self.drain(OUTAGE_LIMIT).await;
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.failed.cancel();
+    }
+
+    /// Waits for an error that was passed to `before_failing`. The run may never notice that error by itself, because
+    /// it can be waiting for a stream that a cancelled read still holds.
+    pub(crate) async fn failure(&self) -> Option<TransferError> {
+        self.failed.cancelled().await;
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// Repeats a write until the target's outage ends. The progress reports the outage meanwhile.
+pub(crate) async fn deliver<T, F>(meter: &Meter, write: impl Fn() -> F) -> Result<T, TransferError>
+where
+    F: Future<Output = Result<T, TransferError>>,
+{
+    let mut since = None;
+    loop {
+        match write().await {
+            Err(error)
+                if outage(&error).is_some() && since.get_or_insert_with(Instant::now).elapsed() < OUTAGE_LIMIT =>
+            {
+                meter.outage(Some(chain(&error)));
+                sleep(PAUSE).await;
+            }
+            done => {
+                if since.is_some() && done.is_ok() {
+                    meter.outage(None);
+                }
+                return done;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn draining_waits_for_buffers_and_not_for_reads() {
+        let second = Duration::from_secs(1);
+        for (write, expected) in [(Duration::ZERO, Duration::ZERO), (second, second), (10 * STOP_LIMIT, STOP_LIMIT)] {
+            let (buffered, started) = (Buffered::default(), Instant::now());
+            let buffer = buffered.hold();
+            let run = async {
+                sleep(write).await;
+                drop(buffer);
+                buffered.read(std::future::pending::<()>()).await;
+            };
+            tokio::select! {
+                () = buffered.drain(STOP_LIMIT) => assert_eq!(started.elapsed(), expected),
+                () = run => panic!("the read should never end"),
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Lets a pass go on after an error that concerns only one file.
+//!
+//! If an error leaves that open, the store that gave it is tried with another request. The file is reported if that
+//! request succeeds. Otherwise the pass ends, so that it does not read a whole source for a target that takes nothing.
+
+use std::time::Instant;
+
+use fluvial_base::archive::CLASS_OF_SOURCE;
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::RelativePath;
+
+use super::shared::Shared;
+use crate::backend::advice::ARCHIVED_CODE;
+use crate::backend::damage::blame_after;
+use crate::records::listing::Listed;
+use crate::{Access, TransferError};
+
+/// How many other files are tried, to see whether the source can be read at all.
+const WITNESSES: usize = 3;
+
+/// Whether the store has answered with an internal error. A broken connection says nothing about the object, because a
+/// bad link may carry short responses and fail on long ones.
+fn is_internal_error(error: &TransferError) -> bool {
+    matches!(error, TransferError::Server { status: 500..=599, .. }) && error.is_transient() && !error.is_throttled()
+}
+
+impl Shared {
+    /// Adds an error to the report if it concerns only this path. Any other error is returned.
+    pub(crate) async fn report_refusal(&self, path: &RelativePath, error: TransferError) -> Result<(), TransferError> {
+        if !self.job.reports_failures {
+            return Err(error);
+        }
+        match Box::pin(self.reason_for(&error)).await {
+            Some(reason) => self.report(path, reason, &chain(&error)),
+            None => Err(error),
+        }
+    }
+
+    /// Why one file has failed, or `None` if the other files would fail too.
+    async fn reason_for(&self, error: &TransferError) -> Option<FileReason> {
+        if error.refuses_file() {
+            return Some(FileReason::Refused);
+        }
+        let backend = error.backend_refusing_file()?;
+        if self.job.is_read_only() || self.is_due_to_storage_class(error) {
+            return None;
+        }
+        // Buckets on two servers can have the same name, and both are then tried.
+        let source = self.sources.iter().find(|mount| mount.backend.name() == backend);
+        if let Some(source) = source {
+            source.backend.probe(Access::Read).await.ok()?;
+            if backend != self.target.name() {
+                return Some(FileReason::Unreadable);
+            }
+        }
+        self.target_takes_writes().await.then_some(FileReason::Refused)
+    }
+
+    /// Whether an object cannot be read back because the job writes all objects into an archive class.
+    fn is_due_to_storage_class(&self, error: &TransferError) -> bool {
+        matches!(error, TransferError::Refused { code, .. } if code == ARCHIVED_CODE)
+            && self.job.target.option("storage_class").is_some_and(|class| class != CLASS_OF_SOURCE)
+    }
+
+    /// Whether the target accepts a new file, even if it lets nothing be deleted. Files that fail together share a probe.
+    async fn target_takes_writes(&self) -> bool {
+        let failed = Instant::now();
+        let mut probed = self.target_probed.lock().await;
+        if probed.is_some_and(|began| began > failed) {
+            return true;
+        }
+        let began = Instant::now();
+        let takes_writes = self.target.probe(Access::Write).await.err().is_none_or(|error| error.refuses_removal());
+        *probed = takes_writes.then_some(began);
+        takes_writes
+    }
+
+    /// Runs a read of a source's file. In a sync, the error is [`TransferError::Unreadable`] if the store keeps answering
+    /// with an internal error while it serves other files. A sync can report such a file, and its next pass tries again.
+    pub(crate) async fn read_source<T, F>(
+        &self,
+        row: &Listed,
+        read: impl Fn() -> F + Send + Sync,
+    ) -> Result<T, TransferError>
+    where
+        F: Future<Output = Result<T, TransferError>> + Send,
+    {
+        let is_sync = self.job.reports_failures && self.job.mode.rules().is_some();
+        let error = match read().await {
+            Err(error) if is_sync && is_internal_error(&error) => error,
+            done => return done,
+        };
+        let others = self.listing.page(None)?.into_iter();
+        let others = others.filter(|other| other.mount == row.mount && other.path != row.path && other.size() > 0);
+        let others: Vec<_> = others.take(WITNESSES).map(|other| self.source(&other).1).collect();
+        if others.is_empty() {
+            return Err(error);
+        }
+        let (backend, path) = self.source(row);
+        Box::pin(blame_after(error, &**backend, &path, &others, read)).await
+    }
+
+    /// Aborts the upload of a file that has failed. What refused the file may refuse this too, and the journal then
+    /// keeps the upload for the next pass.
+    pub(crate) async fn give_up_failed(&self, path: &RelativePath) -> Result<(), TransferError> {
+        match self.give_up_any(path).await {
+            Err(error) if error.backend_refusing_file().is_some() => {
+                tracing::warn!(%path, error = &error as &dyn std::error::Error, "an unfinished upload remains");
+                Ok(())
+            }
+            done => done,
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The files in which a job keeps its listings and its plan.
+
+use std::path::PathBuf;
+
+use crate::Journal;
+
+/// Where the listings of a job are, beside the journal.
+pub(crate) fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf {
+    let mut name = journal.file().as_os_str().to_owned();
+    let hash = blake3::hash(job.as_bytes()).to_hex();
+    name.push(format!(".{}-{which}", &hash[..16]));
+    name.into()
+}
+
+/// Removes the listings of a job; they are recreated when needed.
+pub(crate) fn remove_listings(journal: &Journal, job: &str) {
+    for which in ["source", "version", "target", "before", "after", "steps", "again", "second", "third", "early"] {
+        // Best effort: missing or leftover files are harmless.
+        let _ = std::fs::remove_file(listing_file(journal, job, which));
+    }
+}
+
+/// Removes the files from which a stopped pass would resume its listing, once that pass will not be resumed. Does nothing
+/// while the job is running.
+pub fn abandon_listings(journal: &Journal, job: &str) {
+    let Ok(_idle) = journal.lock(job).try_lock_owned() else { return };
+    remove_listings(journal, job);
+    for which in ["queue", "queue-wal"] {
+        // Only a first pass that copied while it listed has these.
+        let _ = std::fs::remove_file(listing_file(journal, job, which));
+    }
+}
+
+/// Removes the listings of a dry run however it ends, because its job may never run again.
+pub(crate) struct RemovedOnDrop {
+    pub(crate) journal: Journal,
+    pub(crate) job: String,
+}
+
+impl Drop for RemovedOnDrop {
+    fn drop(&mut self) {
+        remove_listings(&self.journal, &self.job);
+    }
+}

@@ -1,0 +1,79 @@
+//! The modes that entries get in a folder if their source states none, as for objects of other tools and files of web servers.
+//!
+//! A version records a default mode for such an entry, and so does the journal. In a folder that is updated in place, an
+//! existing entry keeps its own mode instead, and a new one obeys the umask.
+
+use fluvial_base::backends::{self, Authority, Backend, Writes};
+use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
+use fluvial_base::modes::{self, FILE_MODE};
+
+use super::shared::Shared;
+use crate::TransferError;
+use crate::backend::Attributes;
+use crate::records::listing::Listed;
+
+/// Which entries of a source have a mode of their own.
+#[derive(PartialEq)]
+enum Stated {
+    All,
+    /// The objects that have one in their metadata.
+    Some,
+    None,
+}
+
+impl Shared {
+    /// Modes count as stated if the target takes the version's modes in any case.
+    fn stated_modes(&self, row: &Listed) -> Stated {
+        let keeps_modes = self.job.mode.is_in_place() && self.target.capabilities().has_directories();
+        let Some(mount) = self.sources.get(row.mount).filter(|_| keeps_modes) else { return Stated::All };
+        let backend = self.job.sources.get(row.mount).and_then(|source| backends::of_uri(&source.location.uri));
+        // Of the backends that are only read, only a claim has a file system behind it.
+        let is_server =
+            |backend: &Backend| backend.writes == Writes::Nothing && !matches!(backend.authority, Authority::Claim);
+        if backend.is_some_and(is_server) {
+            Stated::None
+        } else if mount.backend.capabilities().has_directories() {
+            Stated::All
+        } else {
+            Stated::Some
+        }
+    }
+
+    /// Whether this mode of a source's directory may be only the default, so that the target's may differ from it.
+    pub(crate) fn may_be_default_mode(&self, row: &Listed, mode: u32) -> bool {
+        mode == DIRECTORY_MODE && self.stated_modes(row) != Stated::All
+    }
+
+    /// A source's file with the mode that it gets at the target. `existing` is the file that it replaces or takes over. The
+    /// source is asked only if the answer matters and `attributes` do not have it.
+    pub(crate) async fn to_write(
+        &self,
+        row: &Listed,
+        file: &File,
+        attributes: &Attributes,
+        existing: Option<&Listed>,
+    ) -> Result<File, TransferError> {
+        let existing =
+            existing.and_then(|there| if let Entry::File(old) = there.entry { Some(old.mode) } else { None });
+        let mode = modes::unstated(FILE_MODE, existing, self.job.umask);
+        if file.mode != FILE_MODE || mode == FILE_MODE {
+            return Ok(*file);
+        }
+        let is_stated = match (self.stated_modes(row), attributes.has_mode.0) {
+            (Stated::All, _) => true,
+            (Stated::None, _) => false,
+            (Stated::Some, Some(has_mode)) => has_mode,
+            (Stated::Some, None) => Box::pin(self.has_mode(row)).await?,
+        };
+        Ok(if is_stated { *file } else { File { mode, ..*file } })
+    }
+
+    /// If the source cannot tell, the answer is no, which opens no file to anybody.
+    async fn has_mode(&self, row: &Listed) -> Result<bool, TransferError> {
+        let (backend, path) = self.source(row);
+        match backend.attributes(&path).await {
+            Err(error) if error.is_transient() => Err(error),
+            found => Ok(found.is_ok_and(|attributes| attributes.has_mode.0 == Some(true))),
+        }
+    }
+}

@@ -1,0 +1,544 @@
+//! What the planner and all streams of a pass share: listings, limits on memory and streams, and the tally.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use blake3::hazmat::ChainingValue;
+use bytes::Bytes;
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::transfer::Changes;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use super::buffered::Buffered;
+use super::listings::listing_file;
+use super::steps::Steps;
+use super::tables::Tables;
+use crate::backend::damage::read_or_blame_file;
+use crate::backend::local::{LocalBackend, blocking};
+use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys, written_mode};
+use crate::copy::job::{CopyContext, CopyJob, Mode, Verify};
+use crate::copy::list::top_modes::TopModes;
+use crate::copy::nodes::{Cluster, Pool};
+use crate::copy::progress::Meter;
+use crate::copy::restored::Restored;
+use crate::copy::write::recorder::{Recorder, recorder};
+use crate::copy::write::spool::Spool;
+use crate::flow::{End, Flow, Load, Step, Turn};
+use crate::hashing::digest::{merge, part_value};
+use crate::kept::{Keeper, KeptVersion, Method};
+use crate::records::journal::{Done, DoneFile, Journal, Outcome};
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::{Listed, Listing, OpenMount};
+use crate::{BlockStore, Location, TransferError};
+
+/// How many files of a pass may have a [`Delta`](crate::copy::write::delta::Delta) at the same time.
+const DELTAS: usize = 16;
+/// Shorter data is hashed inline, which is cheaper than using a blocking thread.
+const HASH_INLINE: usize = 128 << 10;
+
+/// The last complete copy of a series: its job in the journal, and where it is.
+pub(crate) struct Previous {
+    pub(crate) job: String,
+    pub(crate) backend: Arc<dyn StorageBackend>,
+}
+
+/// Why an attempt at one file ended.
+pub(crate) enum FileError {
+    /// The source no longer has the listed version.
+    Changed,
+    /// The file cannot be copied, but others can.
+    Skipped(FileReason, String),
+    /// An error of the target or the journal, or one of the source that concerns more than this file.
+    Other(TransferError),
+}
+
+impl From<TransferError> for FileError {
+    fn from(error: TransferError) -> Self {
+        Self::Other(error)
+    }
+}
+
+/// A run of a job, with its opened ends.
+#[derive(Clone)]
+pub(crate) struct Run {
+    pub(crate) job: CopyJob,
+    pub(crate) ctx: CopyContext,
+    pub(crate) sources: Vec<OpenMount>,
+    pub(crate) target: Arc<dyn StorageBackend>,
+    pub(crate) buffered: Buffered,
+}
+
+impl Run {
+    fn source_end(&self) -> End {
+        self.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local)
+    }
+
+    pub(crate) fn flow(&self) -> Arc<Flow> {
+        Flow::new(self.job.limits(), self.source_end(), End::of(&*self.target))
+    }
+
+    /// The last complete copy of the job's series. A job that works in place uses it only if that copy is the job's own
+    /// target.
+    fn previous(&self) -> Result<Option<Previous>, TransferError> {
+        let Self { job, ctx, .. } = self;
+        let last = job.series.as_ref().map(|series| ctx.journal.last_of(series)).transpose()?.flatten();
+        let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
+        last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? }))
+            .transpose()
+    }
+}
+
+/// What a pass has found at both ends. [`Shared`] describes the fields.
+pub(crate) struct Listings {
+    pub(crate) source: Listing,
+    pub(crate) target: Listing,
+    pub(crate) last_pass: Option<Manifests>,
+    pub(crate) tables: Tables,
+    pub(crate) source_tables: Tables,
+    pub(crate) top_modes: TopModes,
+}
+
+pub(crate) struct Shared {
+    pub(crate) job: CopyJob,
+    pub(crate) sources: Vec<OpenMount>,
+    pub(crate) target: Arc<dyn StorageBackend>,
+    pub(crate) journal: Journal,
+    pub(crate) blocks: BlockStore,
+    pub(crate) recorder: Recorder,
+    pub(crate) meter: Meter,
+    pub(crate) buffered: Buffered,
+    pub(crate) spool: Spool,
+    pub(crate) streams: Arc<Semaphore>,
+    pub(crate) flow: Arc<Flow>,
+    pub(crate) top_modes: TopModes,
+    /// One permit for each file that is compared with its old version, or assembled from it.
+    pub(crate) deltas: Arc<Semaphore>,
+    pub(crate) previous: Option<Previous>,
+    /// The source's entries that are to be copied. This listing also holds the pass's report.
+    pub(crate) listing: Listing,
+    /// What the target had when the pass began.
+    pub(crate) at_target: Listing,
+    /// The manifests of the previous pass, if this pass continues with that pass's listings.
+    pub(crate) last_pass: Option<Manifests>,
+    pub(crate) steps: Steps,
+    /// Whether the target has kept the tags of the first object that was written with tags.
+    pub(crate) shows_tags: tokio::sync::OnceCell<bool>,
+    pub(crate) restored: Restored,
+    pub(crate) tables: Tables,
+    /// The tables that have entries in `listing`. It is empty unless the job updates a mirror.
+    pub(crate) source_tables: Tables,
+    pub(crate) keeper: Option<Keeper>,
+    pub(crate) cluster: Option<Arc<dyn Cluster>>,
+    /// Set once the plan has turned out to have enough work for several machines.
+    pub(crate) pool: OnceLock<Arc<Pool>>,
+    /// Counts the changes that the pass has made so far.
+    pub(crate) tally: Mutex<Changes>,
+    /// When the last successful probe of the target began.
+    pub(crate) target_probed: tokio::sync::Mutex<Option<std::time::Instant>>,
+}
+
+impl Shared {
+    /// Also returns the commit loop of the [`Recorder`], which must be polled for as long as files are copied.
+    pub(crate) fn new(
+        run: Run,
+        flow: Arc<Flow>,
+        meter: Meter,
+        listings: Listings,
+    ) -> Result<(Arc<Self>, impl Future<Output = Result<(), TransferError>> + use<>), TransferError> {
+        let previous = run.previous()?;
+        let spool = Spool::open(&run.ctx.journal, &run.job.id, run.source_end() != End::Local);
+        let Run { job, ctx, sources, target, buffered } = run;
+        let synced = (!job.is_read_only()).then(|| target.clone());
+        let (recorder, record) =
+            recorder(job.id.clone(), job.operation.clone(), ctx.journal.clone(), synced, flow.clone());
+        let shared = Self {
+            steps: Steps::create(&listing_file(&ctx.journal, &job.id, "steps"))?,
+            keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
+            previous,
+            streams: Arc::new(Semaphore::new(flow.most_parts)),
+            flow,
+            top_modes: listings.top_modes,
+            last_pass: listings.last_pass,
+            deltas: Arc::new(Semaphore::new(DELTAS)),
+            tally: Mutex::default(),
+            target_probed: tokio::sync::Mutex::default(),
+            spool,
+            journal: ctx.journal,
+            blocks: ctx.blocks,
+            cluster: ctx.cluster,
+            pool: OnceLock::new(),
+            shows_tags: tokio::sync::OnceCell::new(),
+            restored: ctx.restored,
+            job,
+            sources,
+            target,
+            recorder,
+            meter,
+            buffered,
+            listing: listings.source,
+            at_target: listings.target,
+            tables: listings.tables,
+            source_tables: listings.source_tables,
+        };
+        Ok((Arc::new(shared), record))
+    }
+
+    /// Runs `work` beside the watch for bottlenecks and `record`, the loop that [`Self::new`] has returned.
+    pub(crate) async fn supervise<T>(
+        &self,
+        record: impl Future<Output = Result<(), TransferError>>,
+        work: impl Future<Output = Result<T, TransferError>>,
+    ) -> Result<T, TransferError> {
+        // The recorder's loop ends only with an error. That error is the cause of any other, so it takes priority.
+        tokio::select! {
+            biased;
+            Err(error) = record => Err(error),
+            result = work => result,
+            never = self.flow.watch(|bottleneck| self.meter.limited_by(bottleneck)) => match never {},
+        }
+    }
+
+    /// Runs a call that uses the listings or the journal on a blocking thread.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        call: impl FnOnce(&Self) -> Result<T, TransferError> + Send + 'static,
+    ) -> Result<T, TransferError> {
+        let shared = self.clone();
+        blocking(move || call(&shared)).await
+    }
+
+    /// Returns the page of planned writes after `after`, and advances `after`. `obstructed` selects only the writes
+    /// that wait for a removal, or only the others.
+    pub(crate) async fn next_writes(
+        self: &Arc<Self>,
+        after: &mut Option<RelativePath>,
+        obstructed: Option<bool>,
+    ) -> Result<Option<Vec<Listed>>, TransferError> {
+        let cursor = after.clone();
+        let (last, rows) = self
+            .blocking(move |shared| {
+                let page = shared.steps.writes.page(cursor.as_ref())?;
+                let (last, mut rows) = (page.last().map(|row| row.path.clone()), Vec::new());
+                for row in page {
+                    if obstructed.is_none() || obstructed == Some(shared.steps.is_obstructed(&row.path)?) {
+                        rows.push(row);
+                    }
+                }
+                Ok((last, rows))
+            })
+            .await?;
+        *after = last;
+        Ok(after.is_some().then_some(rows))
+    }
+
+    pub(crate) fn tally(&self) -> MutexGuard<'_, Changes> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn report(&self, path: &RelativePath, reason: FileReason, message: &str) -> Result<(), TransferError> {
+        self.listing.report(&ReportedFile::new(path, reason, message))
+    }
+
+    /// The backend that has a row, and the row's path there.
+    pub(crate) fn source(&self, row: &Listed) -> (&Arc<dyn Reader>, RelativePath) {
+        let mount = &self.sources[row.mount];
+        // A kept version has no raw keys, but its copy does.
+        let version = KeptVersion::behind(&*mount.backend).filter(|_| raw_keys::is_raw(&row.path));
+        (version.map_or(&mount.backend, KeptVersion::shared_copy), mount.below(&row.path))
+    }
+
+    /// How much of a row's metadata is known: all of it if the row is from a manifest.
+    pub(crate) fn detail(&self, row: &Listed) -> Detail {
+        match self.job.source_root {
+            Some(_) if raw_keys::is_raw(&row.path) => Detail::Tags,
+            Some(_) => Detail::Full,
+            None => self.sources[row.mount].backend.source_detail(),
+        }
+    }
+
+    /// Whether a scan uses this row's metadata as it is listed, although the copy gets the object's own metadata.
+    pub(crate) fn has_listed_metadata(&self, row: &Listed) -> bool {
+        self.detail(row) == Detail::Tags && self.sources[row.mount].backend.capabilities().has_listed_metadata
+    }
+
+    /// Whether the source still has what was recorded, by digest or by revision; size and time alone prove nothing.
+    pub(crate) fn is_unchanged(&self, row: &Listed, done: &DoneFile) -> bool {
+        match (self.detail(row), &row.entry) {
+            (Detail::Tags, _) => done.source_tag == row.revision(Detail::Tags),
+            (Detail::Full, Entry::File(file)) if file.digest.is_none() => {
+                done.source_tag == row.tag && done.entry.without_digest() == row.entry
+            }
+            (Detail::Full, entry) => done.entry == *entry,
+        }
+    }
+
+    /// Whether both stores list the same checksum for a file.
+    pub(crate) fn has_same_checksum(&self, row: &Listed, there: &Listed) -> bool {
+        row.tag == there.tag
+            && self.sources.get(row.mount).is_some_and(|mount| mount.backend.tag_identifies_contents(&row.tag))
+            && <dyn Reader>::tag_identifies_contents(&*self.target, &there.tag)
+    }
+
+    /// Classifies an error of the source.
+    pub(crate) fn source_error(&self, error: TransferError) -> FileError {
+        match (&error, error.unreadable_file()) {
+            (TransferError::Changed { .. } | TransferError::NotFound { .. }, _) => FileError::Changed,
+            (TransferError::NotKept { .. } | TransferError::DigestMismatch { .. }, _)
+            | (_, Some(FileReason::Unreadable))
+                if self.job.mode.reports_lost() =>
+            {
+                FileError::Skipped(FileReason::Lost, chain(&error))
+            }
+            (_, Some(reason)) if self.job.reports_failures => FileError::Skipped(reason, chain(&error)),
+            _ => FileError::Other(error),
+        }
+    }
+
+    pub(crate) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Result<Bytes, FileError> {
+        let (backend, path) = self.source(row);
+        let read = || backend.read(&path, version(&row.tag), offset, length);
+        let data = if self.job.mode.reports_lost() {
+            self.buffered.read(Box::pin(read_or_blame_file(&**backend, &path, Vec::new, read))).await
+        } else {
+            self.buffered.read(self.read_source(row, read)).await
+        };
+        let data = data.map_err(|error| self.source_error(error))?;
+        if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
+    }
+
+    /// Records that `entry` was transferred to the target for a row. Report the attributes that it has lost first: only
+    /// then are they recorded with it, and outlast the pass.
+    pub(crate) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
+        let work = self.work_of_writing(row)?;
+        self.done_by(work, row, entry, target_tag).await
+    }
+
+    /// The counts of a row that is written in full.
+    pub(crate) fn work_of_writing(&self, row: &Listed) -> Result<Changes, TransferError> {
+        let replaces = self.at_target.get(&row.path)?.is_some_and(|there| !there.entry.is_directory())
+            || self.in_previous(&row.path)?.is_some();
+        let bytes = row.entry.totals().bytes;
+        Ok(Changes { added: u64::from(!replaces), changed: u64::from(replaces), bytes, ..Changes::default() })
+    }
+
+    /// Like [`Self::done`], for an entry that has got to the target by some other `work`.
+    pub(crate) async fn done_by(
+        &self,
+        work: Changes,
+        row: &Listed,
+        entry: Entry,
+        target_tag: Tag,
+    ) -> Result<(), TransferError> {
+        let file = DoneFile { path: row.path.clone(), entry, source_tag: row.revision(self.detail(row)), target_tag };
+        self.flow.time(Step::Record, self.recorder.record(self.handled(file, work)?)).await?;
+        self.meter.file_done();
+        Ok(())
+    }
+
+    /// Remembers a change for the report, if the job is to name them. The first message for a change stays.
+    pub(crate) fn name_change(
+        &self,
+        path: &RelativePath,
+        reason: FileReason,
+        message: &str,
+    ) -> Result<(), TransferError> {
+        if self.job.names_changes { self.listing.name_change(path, reason, message) } else { Ok(()) }
+    }
+
+    /// The record of a file, with the loss that the report has for it.
+    pub(crate) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
+        let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
+        let drops_them = self.target.capabilities().has_directories() && !self.job.keeps_owners;
+        if has_special_bits && drops_them && self.job.mode != Mode::Check {
+            self.report(
+                &file.path,
+                FileReason::MetadataDropped,
+                "its setuid or setgid bit is kept only with --keep-owners",
+            )?;
+        }
+        let kinds =
+            [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
+        if let Some((_, reason)) = kinds.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory()) {
+            self.name_change(&file.path, reason, "")?;
+        }
+        let reported = self.listing.row_of(file.path.as_str())?;
+        let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
+        // What a folder's file loses is reported by every listing. What an object loses shows only when it is written.
+        let keeps_loss = work.compared > 0 && self.sources.iter().any(|mount| mount.backend.keeps_attributes());
+        Ok(Done::Handled(file, Box::new(Outcome { work, loss, keeps_loss })))
+    }
+
+    pub(crate) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
+        let Some(previous) = &self.previous else { return Ok(None) };
+        Ok(self.journal.done_file(&previous.job, path)?.filter(|done| !done.entry.is_directory()))
+    }
+
+    /// Saves a file for the kept versions that need it. Call this before the file is replaced, renamed or removed at
+    /// the target. `replacement` is the digest of the file that takes its place.
+    pub(crate) async fn set_aside(
+        &self,
+        path: &RelativePath,
+        replacement: Option<Digest>,
+        method: Method,
+    ) -> Result<(), TransferError> {
+        let Some(keeper) = &self.keeper else { return Ok(()) };
+        if !self.at_target.get(path)?.is_some_and(|there| matches!(there.entry, Entry::File(_))) {
+            return Ok(());
+        }
+        let recorded = (self.journal.done_file(&self.job.id, path)?, !self.job.rereads());
+        Box::pin(keeper.set_aside(&*self.target, path, recorded, replacement, method)).await
+    }
+
+    /// Runs a read of a file that the target had when the pass began, and tells damage of that file from an outage.
+    pub(crate) async fn read_there<T, F>(
+        &self,
+        path: &RelativePath,
+        read: impl Fn() -> F + Send + Sync,
+    ) -> Result<T, TransferError>
+    where
+        F: Future<Output = Result<T, TransferError>> + Send,
+    {
+        const WITNESSES: usize = 3;
+        let others = || {
+            let rows = self.at_target.page(None).unwrap_or_default().into_iter();
+            let files = rows.filter(|row| row.path != *path && matches!(row.entry, Entry::File(file) if file.size > 0));
+            files.map(|row| row.path).take(WITNESSES).collect()
+        };
+        read_or_blame_file(&*self.target, path, others, read).await
+    }
+
+    pub(crate) fn mismatch(&self, path: &RelativePath) -> TransferError {
+        TransferError::DigestMismatch { backend: self.target.name().to_owned(), path: path.to_string() }
+    }
+
+    /// Whether the read-back of written data can be skipped.
+    pub(crate) fn trusts(&self, checked: bool) -> bool {
+        checked && self.job.verify == Verify::Checksum
+    }
+
+    /// Call this before reading a file back. If the job asks for read-backs, it evicts a local file from the page
+    /// cache, so that the disk is really read.
+    pub(crate) async fn bypass_page_cache(&self, path: &RelativePath) -> Result<(), TransferError> {
+        match self.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
+            Some(directory) if self.job.verify == Verify::ReadBack => directory.evict(path).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// The part size of a file: the job's, larger when the target allows fewer or only larger parts.
+    pub(crate) fn part_size(&self, size: u64) -> u64 {
+        let limits = self.target.part_limits();
+        self.job.part_size.max(limits.smallest.next_power_of_two()).max(size.div_ceil(limits.most).next_power_of_two())
+    }
+
+    /// The digest of a file at the source or the target; `None` if it is shorter than it should be.
+    pub(crate) async fn digest_at(
+        self: &Arc<Self>,
+        backend: &Arc<impl Reader + ?Sized>,
+        path: &RelativePath,
+        tag: &Tag,
+        size: u64,
+    ) -> Result<Option<Digest>, TransferError> {
+        let end = if std::ptr::addr_eq(&**backend, &*self.target) { Step::Target } else { Step::Source };
+        if end == Step::Target {
+            self.bypass_page_cache(path).await?;
+        }
+        if size <= self.job.part_size {
+            let slot = self.flow.admit(Load::File, size).await?;
+            let back = slot.run(end, backend.read(path, version(tag), 0, size)).await?;
+            return if back.len() as u64 == size { hash(back, Digest::of).await.map(Some) } else { Ok(None) };
+        }
+        let part_size = self.job.part_size;
+        let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
+        let values = self
+            .for_parts((0..count).collect(), None, |shared, number| {
+                let (backend, path, tag) = (backend.clone(), path.clone(), tag.clone());
+                let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
+                async move {
+                    let slot = shared.flow.admit(Load::Part, length).await?;
+                    let back = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
+                    let whole = back.len() as u64 == length;
+                    Ok::<_, TransferError>((
+                        number,
+                        if whole { Some(hash(back, move |data| part_value(offset, data)).await?) } else { None },
+                    ))
+                }
+            })
+            .await?;
+        let mut sorted = values;
+        sorted.sort_by_key(|(number, _)| *number);
+        let values: Option<Vec<ChainingValue>> = sorted.into_iter().map(|(_, value)| value).collect();
+        Ok(values.map(|values| merge(size, part_size, &values)))
+    }
+
+    /// Runs `step` for the given parts, as many at once as there are streams. `turn` is released when the last part has
+    /// begun.
+    pub(crate) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
+        self: &Arc<Self>,
+        numbers: Vec<usize>,
+        turn: Option<Turn>,
+        step: impl Fn(Arc<Self>, usize) -> F,
+    ) -> Result<Vec<T>, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let mut set = JoinSet::new();
+        let mut results = Vec::with_capacity(numbers.len());
+        for number in numbers {
+            let stream = self.streams.clone().acquire_owned().await;
+            let stream = stream.map_err(|_| TransferError::Cancelled { op: "copy" })?;
+            let step = step(self.clone(), number);
+            set.spawn(async move {
+                let result = step.await;
+                drop(stream);
+                result
+            });
+            while let Some(joined) = set.try_join_next() {
+                results.push(settle(joined)?);
+            }
+        }
+        drop(turn);
+        while let Some(joined) = set.join_next().await {
+            results.push(settle(joined)?);
+        }
+        Ok(results)
+    }
+}
+
+/// The version to ask for in a read. An empty tag accepts any version, and the caller must then check the digest.
+pub(crate) fn version(tag: &Tag) -> Option<&Tag> {
+    (!tag.0.is_empty()).then_some(tag)
+}
+
+pub(crate) async fn hash<T: Send + 'static>(
+    data: Bytes,
+    call: impl FnOnce(&[u8]) -> T + Send + 'static,
+) -> Result<T, TransferError> {
+    if data.len() < HASH_INLINE {
+        return Ok(call(&data));
+    }
+    blocking(move || Ok(call(&data))).await
+}
+
+pub(crate) fn part_length(size: u64, part_size: u64, number: usize) -> u64 {
+    part_size.min(size.saturating_sub(number as u64 * part_size))
+}
+
+/// Unwraps a join result, propagating panics and mapping aborts to cancellation.
+pub(crate) fn settle<T, E: From<TransferError>>(joined: Result<Result<T, E>, tokio::task::JoinError>) -> Result<T, E> {
+    match joined {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => Err(TransferError::Cancelled { op: "copy" }.into()),
+    }
+}
+
+/// Waits for all tasks of the set, or for the first that fails.
+pub(crate) async fn settle_all(set: &mut JoinSet<Result<(), TransferError>>) -> Result<(), TransferError> {
+    while let Some(joined) = set.join_next().await {
+        settle(joined)?;
+    }
+    Ok(())
+}

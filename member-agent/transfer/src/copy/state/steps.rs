@@ -1,0 +1,332 @@
+//! The plan of a pass on disk: the entries to write, and those to remove.
+
+use std::path::Path;
+
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{Digest, Entry, RelativePath};
+use rusqlite::{OptionalExtension as _, ToSql, params};
+
+use crate::TransferError;
+use crate::backend::raw_keys;
+use crate::records::journal::DoneFile;
+use crate::records::listing::{Listed, Listing, PAGE, path_at, tag_in};
+
+const SCHEMA: &str = "
+    CREATE TABLE removals (
+        key BLOB PRIMARY KEY, path TEXT NOT NULL, is_early INTEGER NOT NULL, is_directory INTEGER NOT NULL,
+        size INTEGER, mtime INTEGER, source_tag TEXT, digest BLOB, planned_for TEXT, renamed INTEGER NOT NULL DEFAULT 0
+    ) WITHOUT ROWID;
+    CREATE TABLE kept (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE obstacles (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE unlisted (name TEXT PRIMARY KEY, message TEXT NOT NULL, is_early INTEGER NOT NULL) WITHOUT ROWID;
+    CREATE TABLE retained (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
+    CREATE TABLE moved (key BLOB PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE owners (key BLOB PRIMARY KEY, path TEXT NOT NULL, is_foreign INTEGER NOT NULL) WITHOUT ROWID;
+    CREATE INDEX by_size ON removals (planned_for, size, mtime);
+    CREATE INDEX by_tag ON removals (planned_for, source_tag);
+    CREATE INDEX by_digest ON removals (digest, renamed);";
+
+/// What a file that is to be removed must share with a new file to be treated as that file's old name.
+#[derive(Clone, Copy)]
+pub(crate) enum Resemblance<'a> {
+    Digest(Digest),
+    SourceTag(&'a str),
+    SizeAndTime(u64, i64),
+    Size(u64),
+}
+
+/// Who wrote the file that the target has at the path of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// Fluvial wrote the file, or there is no file.
+    Fluvial,
+    Other,
+    /// Fluvial wrote a file of this size, and only the contents can show whether somebody has changed it since.
+    Unknown,
+}
+
+/// The planned steps of a pass. Calls block the thread briefly.
+#[derive(Clone)]
+pub(crate) struct Steps {
+    /// The source's entries that the target may lack.
+    pub(crate) writes: Listing,
+}
+
+impl Steps {
+    pub(crate) fn create(file: &Path) -> Result<Self, TransferError> {
+        let writes = Listing::create(file)?;
+        writes.with("create plan", |connection| connection.execute_batch(SCHEMA))?;
+        Ok(Self { writes })
+    }
+
+    fn execute(&self, sql: &str, values: &[&dyn ToSql]) -> Result<usize, TransferError> {
+        self.writes.with("write plan", |connection| connection.prepare_cached(sql)?.execute(values))
+    }
+
+    fn path(&self, sql: &str, values: &[&dyn ToSql]) -> Result<Option<RelativePath>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            connection.prepare_cached(sql)?.query_row(values, |row| path_at(row, 0)).optional()
+        })
+    }
+
+    /// Plans to remove an entry of the target. An entry that is `in_the_way` of a write is removed before the writes.
+    /// Any other entry with an `intact` record may be renamed instead.
+    pub(crate) fn remove(
+        &self,
+        there: &Listed,
+        intact: Option<&DoneFile>,
+        in_the_way: bool,
+    ) -> Result<(), TransferError> {
+        let file = intact.and_then(|done| match done.entry {
+            Entry::File(file) if !in_the_way && !raw_keys::is_raw(&there.path) => {
+                Some((file, tag_in(&done.source_tag)))
+            }
+            _ => None,
+        });
+        let values = params![
+            there.path.sort_key(),
+            there.path.as_str(),
+            in_the_way,
+            there.entry.is_directory(),
+            file.map(|(file, _)| file.size.cast_signed()),
+            file.map(|(file, _)| file.mtime_ns),
+            file.map(|(_, tag)| tag),
+            file.and_then(|(file, _)| file.digest).map(|digest| *digest.as_bytes()),
+        ];
+        if in_the_way {
+            self.add_obstacle(&there.path)?;
+        }
+        self.execute("INSERT INTO removals VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, NULL, 0)", values).map(drop)
+    }
+
+    /// Makes the writes at and below a path wait for the early removals.
+    pub(crate) fn add_obstacle(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO obstacles VALUES (?1, ?2)", params![path.sort_key(), path.as_str()]).map(drop)
+    }
+
+    /// Plans to remove an entry that only the report of the target's listing has.
+    pub(crate) fn remove_unlisted(&self, entry: &ReportedFile, in_the_way: bool) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO unlisted VALUES (?1, ?2, ?3)", params![entry.path, entry.message, in_the_way])
+            .map(drop)
+    }
+
+    /// A page of the early or of the late removals of such entries, whose names come after `after`.
+    pub(crate) fn unlisted(&self, early: bool, after: &str) -> Result<Vec<ReportedFile>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT name, message FROM unlisted WHERE name > ?1 AND is_early = ?2 ORDER BY name LIMIT ?3";
+            let mut statement = connection.prepare_cached(sql)?;
+            let rows = statement.query_map(params![after, early, PAGE as i64], |row| {
+                Ok(ReportedFile { path: row.get(0)?, reason: FileReason::Unsupported, message: row.get(1)? })
+            })?;
+            rows.collect()
+        })
+    }
+
+    /// Whether any early removal is planned, or any late one.
+    pub(crate) fn has_removals(&self, early: bool) -> Result<bool, TransferError> {
+        Ok(!self.removals(early, None)?.is_empty() || !self.unlisted(early, "")?.is_empty())
+    }
+
+    pub(crate) fn has_obstacles(&self) -> Result<bool, TransferError> {
+        Ok(self.path("SELECT path FROM obstacles LIMIT 1", &[])?.is_some())
+    }
+
+    /// Whether a path can be written only after a removal at or above it.
+    pub(crate) fn is_obstructed(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let key = path.sort_key();
+        for end in (0..=key.len()).filter(|at| key.get(*at).is_none_or(|byte| *byte == 0)) {
+            if self.path("SELECT path FROM obstacles WHERE key = ?1", params![&key[..end]])?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Moves the removal of every file before the writes, unless it is to be renamed.
+    pub(crate) fn remove_files_early(&self) -> Result<(), TransferError> {
+        let sql = "UPDATE removals SET is_early = 1, digest = NULL WHERE planned_for IS NULL AND NOT is_directory";
+        self.execute(sql, &[]).map(drop)
+    }
+
+    /// Exempts a file from [`Self::remove_files_early`], unless it is in the way of a write.
+    pub(crate) fn remove_late(&self, path: &RelativePath) -> Result<(), TransferError> {
+        let sql = "UPDATE removals SET is_early = 0 WHERE key = ?1 AND key NOT IN (SELECT key FROM obstacles)";
+        self.execute(sql, params![path.sort_key()]).map(drop)
+    }
+
+    /// Whether a path is to be removed without its contents having been renamed.
+    pub(crate) fn loses(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        Ok(self.path("SELECT path FROM removals WHERE key = ?1 AND NOT renamed", params![path.sort_key()])?.is_some())
+    }
+
+    /// Whether a planned removal counts against the limit on deletions. It does if Fluvial wrote the file and the file
+    /// does not seem renamed.
+    pub(crate) fn is_counted_loss(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let sql =
+            "SELECT path FROM removals WHERE key = ?1 AND planned_for IS NULL AND key NOT IN (SELECT key FROM owners)";
+        Ok(self.path(sql, params![path.sort_key()])?.is_some())
+    }
+
+    /// Leaves the early or the late removals to a later pass, and returns how many files stay. The old name of a file
+    /// that already has its new name is still removed, or the next pass would count it as a loss.
+    pub(crate) fn hold_back(&self, early: bool) -> Result<u64, TransferError> {
+        let held = "FROM removals WHERE is_early = ?1 AND key NOT IN (SELECT key FROM moved)";
+        self.execute(&format!("REPLACE INTO kept SELECT key, path {held}"), params![early])?;
+        let files = self.execute(&format!("DELETE {held} AND NOT is_directory"), params![early])?;
+        let unlisted = self.execute("DELETE FROM unlisted WHERE is_early = ?1", params![early])?;
+        self.execute(&format!("DELETE {held}"), params![early]).map(|_| (files + unlisted) as u64)
+    }
+
+    /// Records that the contents of `old` are verified under their new name.
+    pub(crate) fn confirm_rename(&self, old: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO moved VALUES (?1)", params![old.sort_key()]).map(drop)
+    }
+
+    pub(crate) fn set_owner(&self, path: &RelativePath, owner: Owner) -> Result<(), TransferError> {
+        let key = path.sort_key();
+        match owner {
+            Owner::Fluvial => self.execute("DELETE FROM owners WHERE key = ?1", params![key]),
+            _ => self
+                .execute("REPLACE INTO owners VALUES (?1, ?2, ?3)", params![key, path.as_str(), owner == Owner::Other]),
+        }
+        .map(drop)
+    }
+
+    pub(crate) fn owner(&self, path: &RelativePath) -> Result<Owner, TransferError> {
+        let is_foreign: Option<bool> = self.writes.with("read plan", |connection| {
+            let mut statement = connection.prepare_cached("SELECT is_foreign FROM owners WHERE key = ?1")?;
+            statement.query_row([path.sort_key()], |row| row.get(0)).optional()
+        })?;
+        Ok(is_foreign.map_or(Owner::Fluvial, |is_foreign| if is_foreign { Owner::Other } else { Owner::Unknown }))
+    }
+
+    /// A page of the paths whose owner is `Other`, or of those whose owner is `Unknown`.
+    pub(crate) fn owned_by(
+        &self,
+        owner: Owner,
+        after: Option<&RelativePath>,
+    ) -> Result<Vec<RelativePath>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT path FROM owners WHERE key > ?1 AND is_foreign = ?3 ORDER BY key LIMIT ?2";
+            let key = after.map(RelativePath::sort_key).unwrap_or_default();
+            connection
+                .prepare_cached(sql)?
+                .query_map(params![key, PAGE as i64, owner == Owner::Other], |row| path_at(row, 0))?
+                .collect()
+        })
+    }
+
+    /// Pairs a new file with one that is to be removed. Returns whether there is such a file.
+    pub(crate) fn plan_rename(&self, to: &RelativePath, like: Resemblance<'_>) -> Result<bool, TransferError> {
+        let pair = |condition: &str, values: &[&dyn ToSql]| {
+            let sql = format!(
+                "UPDATE removals SET planned_for = ?1
+                 WHERE key = (SELECT key FROM removals WHERE {condition} LIMIT 1)"
+            );
+            Ok(self.execute(&sql, values)? > 0)
+        };
+        let to = to.as_str();
+        match like {
+            // The `+` keeps SQLite on the index of digests.
+            Resemblance::Digest(digest) => pair("+planned_for IS NULL AND digest = ?2", params![to, digest.as_bytes()]),
+            Resemblance::SourceTag(tag) => pair("planned_for IS NULL AND source_tag = ?2", params![to, tag]),
+            Resemblance::SizeAndTime(size, time) => {
+                pair("planned_for IS NULL AND size = ?2 AND mtime = ?3", params![to, size.cast_signed(), time])
+            }
+            Resemblance::Size(size) => pair("planned_for IS NULL AND size = ?2", params![to, size.cast_signed()]),
+        }
+    }
+
+    /// The planned removal that the new file `to` was paired with as its old name.
+    pub(crate) fn old_name(&self, to: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+        self.path("SELECT path FROM removals WHERE planned_for = ?1", params![to.as_str()])
+    }
+
+    /// Picks a planned removal with these contents, to be renamed. If its path still exists afterwards, it is removed
+    /// as planned.
+    pub(crate) fn take_for_rename(&self, digest: Digest) -> Result<Option<RelativePath>, TransferError> {
+        let sql = "UPDATE removals SET renamed = 1
+                   WHERE key = (SELECT key FROM removals WHERE digest = ?1 AND renamed = 0 LIMIT 1) RETURNING path";
+        self.path(sql, params![digest.as_bytes()])
+    }
+
+    /// Records that the contents of a file that is to be removed have got another name.
+    pub(crate) fn mark_renamed(&self, old: &RelativePath) -> Result<(), TransferError> {
+        self.execute("UPDATE removals SET renamed = 1 WHERE key = ?1", params![old.sort_key()]).map(drop)
+    }
+
+    /// Keeps the file that `to` was paired with, because `to` could not be written. Returns whether there is one.
+    pub(crate) fn keep_old_name(&self, to: &RelativePath) -> Result<bool, TransferError> {
+        self.old_name(to)?.map_or(Ok(false), |old| self.keep(&old).map(|()| true))
+    }
+
+    /// Leaves a removal to a later pass.
+    pub(crate) fn keep(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO kept VALUES (?1, ?2)", params![path.sort_key(), path.as_str()])?;
+        self.cancel_removal(path)
+    }
+
+    pub(crate) fn cancel_removal(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("DELETE FROM removals WHERE key = ?1", params![path.sort_key()]).map(drop)
+    }
+
+    /// Records an entry that stays at the target but leaves the manifest.
+    pub(crate) fn retain(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("REPLACE INTO retained VALUES (?1, ?2)", params![path.sort_key(), path.as_str()]).map(drop)
+    }
+
+    /// Up to a page of the paths after `after` that [`Self::retain`] has recorded.
+    pub(crate) fn retained(&self, after: Option<&RelativePath>) -> Result<Vec<RelativePath>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT path FROM retained WHERE key > ?1 ORDER BY key LIMIT ?2";
+            let key = after.map(RelativePath::sort_key).unwrap_or_default();
+            connection.prepare_cached(sql)?.query_map(params![key, PAGE as i64], |row| path_at(row, 0))?.collect()
+        })
+    }
+
+    pub(crate) fn keeps_below(&self, directory: &RelativePath) -> Result<bool, TransferError> {
+        let next =
+            self.path("SELECT path FROM kept WHERE key > ?1 ORDER BY key LIMIT 1", params![directory.sort_key()])?;
+        Ok(next.is_some_and(|next| next.strip_prefix(directory).is_some()))
+    }
+
+    /// Up to `limit` of the paths that are, or were to be, written or removed.
+    pub(crate) fn paths(&self, limit: usize) -> Result<Vec<RelativePath>, TransferError> {
+        let sql = "SELECT DISTINCT path FROM (SELECT path FROM entries UNION ALL SELECT path FROM removals
+                   UNION ALL SELECT path FROM kept) LIMIT ?1";
+        self.writes.with("read plan", |connection| {
+            connection.prepare(sql)?.query_map([limit as i64], |row| path_at(row, 0))?.collect()
+        })
+    }
+
+    /// How many more files were paired than turned out to be renamed.
+    pub(crate) fn wrong_pairs(&self) -> Result<u64, TransferError> {
+        let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";
+        self.writes
+            .with("read plan", |connection| connection.query_row(sql, [], |row| row.get(0).map(i64::cast_unsigned)))
+    }
+
+    /// Returns a page of the early or of the late removals, in descending order from `before`, so children precede their parents.
+    pub(crate) fn removals(
+        &self,
+        early: bool,
+        before: Option<&RelativePath>,
+    ) -> Result<Vec<PlannedRemoval>, TransferError> {
+        self.writes.with("read plan", |connection| {
+            let sql = "SELECT path, renamed FROM removals WHERE key < ?1 AND is_early = ?2 ORDER BY key DESC LIMIT ?3";
+            let key = before.map_or_else(|| vec![0xff], RelativePath::sort_key);
+            let mut statement = connection.prepare_cached(sql)?;
+            let rows = statement.query_map(params![key, early, PAGE as i64], |row| {
+                Ok(PlannedRemoval { path: path_at(row, 0)?, is_renamed: row.get(1)? })
+            })?;
+            rows.collect()
+        })
+    }
+}
+
+/// An entry of the target that the pass plans to remove.
+pub(crate) struct PlannedRemoval {
+    pub(crate) path: RelativePath,
+    /// Whether the pass has renamed the entry instead.
+    pub(crate) is_renamed: bool,
+}

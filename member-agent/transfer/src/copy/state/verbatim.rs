@@ -1,0 +1,375 @@
+//! Copies the [`raw_keys`] of buckets verbatim, and reports them where that is not possible.
+//!
+//! If both ends are object stores, the listings of a pass include the raw keys as files, and the pass plans, writes,
+//! verifies, locks and removes them as it does files. This module has the decisions in which they differ:
+//!
+//! - A key that the target would refuse or change is left out, and fails nothing.
+//! - A marker is both a raw key and a directory of the tree. Only the raw key is written and removed.
+//! - An object `a` is a file of the tree until `a/b` appears, and a raw key from then on. It remains the same object.
+//! - No manifest says which raw keys are Fluvial's, so without a journal their metadata must show it.
+
+use std::sync::Arc;
+
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::own_names::RAW_KEYS;
+use fluvial_base::transfer::{Changes, MirrorRules};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::shared::{Run, Shared};
+use crate::TransferError;
+use crate::backend::objects::Objects;
+use crate::backend::objects::key_shapes::Support;
+use crate::backend::{Detail, Reader, raw_keys};
+use crate::copy::job::Mode;
+use crate::records::journal::{Done, DoneFile};
+use crate::records::listing::scope::MAX_CHANGES;
+use crate::records::listing::{Listed, PAGE, raw};
+
+const CONCURRENT_LOOKUPS: usize = 32;
+const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a relay, with a version, with \
+                               owners, or beside sources that are not buckets";
+/// The planned removals of Fluvial's own entries, as a table of SQL.
+const OWN_REMOVALS: &str = "(SELECT key, path FROM removals WHERE key NOT IN (SELECT key FROM owners))";
+
+/// Makes both ends list their raw keys, if the pass can copy them. Tables of owners hold none, and
+/// [`crate::copy::list::version_keys`] decides for versions.
+pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
+    if job.source_root.is_none() && job.mode != Mode::Check && !job.keeps_owners {
+        let target: Arc<dyn Reader> = target.clone();
+        raw::allow(sources.iter().map(|mount| &mount.backend).chain([&target]));
+    }
+}
+
+/// The target, if the pass copies raw keys.
+fn bucket(shared: &Shared) -> Option<&Objects> {
+    Objects::behind(&*shared.target).filter(|bucket| bucket.has_raw_keys())
+}
+
+/// Prepares the listings and the journal for the plan.
+pub(crate) async fn prepare(shared: &Arc<Shared>) -> Result<(), TransferError> {
+    let Some(target) = bucket(shared) else {
+        if shared.target.keeps_attributes() {
+            return Ok(());
+        }
+        return shared.listing.excuse_typed_markers(&shared.sources).await;
+    };
+    if let Some(previous) = shared.previous.as_ref().and_then(|previous| Objects::behind(&*previous.backend)) {
+        previous.allow_raw_keys();
+    }
+    // A kept listing was checked before, except where it has changed.
+    if let Some(mut changed) = shared.listing.changed(MAX_CHANGES)? {
+        changed.retain(|path| raw_keys::is_raw(path));
+        let paths = changed.clone();
+        shared.blocking(move |shared| forget_if_gone(shared, paths)).await?;
+        let rows =
+            move |shared: &Shared| changed.iter().filter_map(|path| shared.listing.get(path).transpose()).collect();
+        admit(shared, target, shared.blocking(rows).await?).await?;
+    } else {
+        shared.blocking(forget_all_gone).await?;
+        let mut page = shared.listing.raw_page(None)?;
+        while let Some(last) = page.last().map(|row| row.path.clone()) {
+            admit(shared, target, page).await?;
+            page = shared.listing.raw_page(Some(&last))?;
+        }
+    }
+    recognize_own(shared).await
+}
+
+/// Forgets the copied keys among `paths` that neither end has any more. No step would, and a later check of the old source
+/// would report them as removed since the cutover.
+fn forget_if_gone(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+    let mut gone = Vec::new();
+    for path in paths {
+        if shared.listing.get(&path)?.is_none() && shared.at_target.get(&path)?.is_none() {
+            gone.push(path);
+        }
+    }
+    if gone.is_empty() || shared.job.dry_run { Ok(()) } else { shared.journal.forget_files(&shared.job.id, &gone) }
+}
+
+fn forget_all_gone(shared: &Shared) -> Result<(), TransferError> {
+    let mut recorded = shared.journal.done_files_after(&shared.job.id, RelativePath::parse(RAW_KEYS).ok());
+    let mut page = Vec::new();
+    while let Some(done) = recorded.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
+        page.push(done.path);
+        if page.len() == PAGE {
+            forget_if_gone(shared, std::mem::take(&mut page))?;
+        }
+    }
+    forget_if_gone(shared, page)
+}
+
+/// Leaves out the keys among `rows` that the target lacks and cannot have.
+async fn admit(shared: &Arc<Shared>, target: &Objects, rows: Vec<Listed>) -> Result<(), TransferError> {
+    let absent = shared.blocking(move |shared| {
+        let if_absent = |row: Listed| Ok(shared.at_target.get(&row.path)?.is_none().then_some(row));
+        rows.into_iter().filter_map(|row| if_absent(row).transpose()).collect::<Result<Vec<_>, _>>()
+    });
+    let mut decided = Vec::new();
+    for row in absent.await? {
+        let mut support = target.support_of(&row.path, row.size(), !shared.job.dry_run).await?;
+        let (source, path) = shared.source(&row);
+        if let Some(source) = Objects::behind(&**source).filter(|_| support == Support::Kept)
+            && let Some(why) = source.why_unreachable(&path).await
+        {
+            support = Support::Refused(why.to_owned());
+        }
+        decided.push((row.path, support));
+    }
+    let apply = move |shared: &Shared| {
+        decided.iter().try_for_each(|(path, support)| match support {
+            Support::Kept => follow_shadowed(shared, path),
+            Support::AsDirectory => shared.listing.remove(path),
+            Support::Refused(why) => shared.listing.leave_out_raw(path, why),
+        })
+    };
+    shared.blocking(apply).await
+}
+
+/// Leaves out a new raw key whose write has failed for its name. Returns any other error.
+pub(crate) fn leave_out_if_refused(
+    shared: &Shared,
+    path: &RelativePath,
+    error: TransferError,
+) -> Result<Option<TransferError>, TransferError> {
+    let is_about_name = match &error {
+        TransferError::BadEntry { .. } => true,
+        TransferError::Server { status: 400 | 414, code, .. } => {
+            ["KeyTooLong", "Name", "InvalidUri", "InvalidURI"].iter().any(|word| code.contains(word))
+        }
+        _ => false,
+    };
+    if !is_about_name || !raw_keys::is_raw(path) || shared.at_target.get(path)?.is_some() {
+        return Ok(Some(error));
+    }
+    shared.listing.leave_out_raw(path, &format!("the target refuses this key: {}", chain(&error))).map(|()| None)
+}
+
+/// Enters the target's file `a` under the path of its raw key too, once the source has `a/b` beside it.
+fn follow_shadowed(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
+    let Shared { job, journal, at_target, .. } = shared;
+    let Some(name) = raw_keys::shadowed_path(path) else { return Ok(()) };
+    let Some(there) = at_target.get(&name)?.filter(|there| !there.entry.is_directory()) else { return Ok(()) };
+    at_target.put(&[Listed { path: path.clone(), ..there }])?;
+    if let Some(done) = journal.done_file(&job.id, &name)?.filter(|done| !done.entry.is_directory()) {
+        journal.record(&job.id, &[Done::File(DoneFile { path: path.clone(), ..done })])?;
+    }
+    if journal.has_intent(&job.id, &name)? {
+        journal.record_intents(&job.id, std::slice::from_ref(path))?;
+    }
+    Ok(())
+}
+
+/// If the journal has not seen the mirror's last pass, claims the target's raw keys that have Fluvial's own metadata.
+async fn recognize_own(shared: &Arc<Shared>) -> Result<(), TransferError> {
+    let Shared { job, journal, .. } = &**shared;
+    let Mode::Mirror { previous: previous @ Some(_), .. } = job.mode else { return Ok(()) };
+    if journal.job(&job.id)?.is_some_and(|(_, recorded, _)| recorded == previous) && journal.has_progress(&job.id)? {
+        return Ok(());
+    }
+    let mut page = shared.at_target.raw_page(None)?;
+    while let Some(last) = page.last() {
+        let lookups: Vec<_> = page.iter().map(|there| if_unrecorded_own(shared, &there.path)).collect();
+        let own: Vec<_> = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
+        let own: Vec<_> = own.into_iter().flatten().collect();
+        shared.blocking(move |shared| shared.journal.record_intents(&shared.job.id, &own)).await?;
+        page = shared.at_target.raw_page(Some(&last.path))?;
+    }
+    Ok(())
+}
+
+async fn if_unrecorded_own(shared: &Shared, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+    if shared.journal.done_file(&shared.job.id, path)?.is_some() {
+        return Ok(None);
+    }
+    match shared.target.written_as(path).await {
+        Err(error) if error.is_transient() => Err(error),
+        written => Ok(written.ok().flatten().map(|_| path.clone())),
+    }
+}
+
+/// Whether an entry of the target that the source's listing lacks, or has as another kind, is to be left alone.
+pub(crate) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferError> {
+    let Shared { job, journal, listing, .. } = shared;
+    if bucket(shared).is_none() || there.entry.is_directory() {
+        return Ok(false);
+    }
+    if !raw_keys::is_raw(&there.path) {
+        return Ok(listing.get_raw(there.path.as_str())?.is_some());
+    }
+    if listing.has_left_out(&there.path)? {
+        return Ok(true);
+    }
+    if let Some(name) = raw_keys::shadowed_path(&there.path) {
+        // The source's object is a file of the tree again, and is written as such once the directory has gone.
+        return has_file(shared, &name);
+    }
+    let Some(directory) = raw_keys::marked_directory(&there.path) else { return Ok(false) };
+    match listing.get(&directory)? {
+        Some(_) => stands_for_directory(shared, &there.path),
+        // Somebody else's directory is reported as a whole.
+        None => Ok(job.mode.rules().is_some_and(|rules| !rules.delete_foreign)
+            && journal.done_file(&job.id, &directory)?.is_none()
+            && journal.done_file(&job.id, &there.path)?.is_none()
+            && !journal.has_intent(&job.id, &there.path)?),
+    }
+}
+
+fn has_file(shared: &Shared, name: &RelativePath) -> Result<bool, TransferError> {
+    Ok(shared.listing.get(name)?.is_some_and(|row| !row.entry.is_directory()))
+}
+
+/// The raw keys of the target that become files of the tree, now that the entries at `removed` are gone. Until then the
+/// journal must know them as raw keys: a pass that keeps the directory would otherwise make them somebody else's.
+pub(crate) fn unshadowed(shared: &Shared, removed: &[RelativePath]) -> Result<Vec<RelativePath>, TransferError> {
+    let mut keys = Vec::new();
+    for name in removed.iter().filter(|_| bucket(shared).is_some()) {
+        if has_file(shared, name)? {
+            keys.extend(shared.at_target.get_raw(name.as_str())?.map(|there| there.path));
+        }
+    }
+    Ok(keys)
+}
+
+/// Whether a raw key of the target is the old copy of a source's file that could not be written beside a directory.
+pub(crate) fn is_copy_of_failed_file(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+    let Some(name) = raw_keys::shadowed_path(path) else { return Ok(false) };
+    Ok(has_file(shared, &name)? && shared.listing.reported(&name)?.is_some_and(FileReason::is_failure))
+}
+
+/// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real directory.
+pub(crate) fn stands_for_directory(shared: &Shared, marker: &RelativePath) -> Result<bool, TransferError> {
+    let Some(directory) = raw_keys::marked_directory(marker) else { return Ok(false) };
+    let Some(row) = shared.listing.get(&directory)?.filter(|row| row.entry.is_directory()) else { return Ok(false) };
+    Ok(!row.tag.0.is_empty() || row.entry != Entry::DIRECTORY || !shared.listing.has_children(&directory)?)
+}
+
+/// The source's file that cannot be written while the target has this marker.
+pub(crate) fn obstructed_file(shared: &Shared, marker: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+    for above in std::iter::successors(raw_keys::marked_directory(marker), RelativePath::parent) {
+        if shared.listing.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {
+            return Ok(Some(above));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether an empty marker that the journal does not know as a raw key belongs to the copy all the same: the source
+/// has it too, or a pass without raw keys has written it for a directory of the copy.
+pub(crate) fn is_own_marker(shared: &Shared, there: &Listed) -> Result<bool, TransferError> {
+    let Some(directory) = raw_keys::marked_directory(&there.path).filter(|_| there.size() == 0) else {
+        return Ok(false);
+    };
+    if shared.listing.get(&there.path)?.is_some() {
+        return Ok(true);
+    }
+    let done = shared.journal.done_file(&shared.job.id, &directory)?;
+    let Some(done) = done.filter(|done| done.entry.is_directory()) else { return Ok(false) };
+    Ok(shared.sources.is_empty()
+        || !done.source_tag.0.is_empty()
+        || done.entry != Entry::DIRECTORY
+        || !shared.at_target.has_children(&directory)?)
+}
+
+/// Whether a pass with raw keys has written this key, which the listing of the present pass leaves out.
+pub(crate) fn is_recorded(shared: &Shared, key: &str) -> Result<bool, TransferError> {
+    // The report of a listing has escaped the keys that begin with the reserved name.
+    let Some(path) = raw_keys::path_of(raw_keys::key_of(key).as_deref().unwrap_or(key)) else { return Ok(false) };
+    Ok(shared.journal.done_file(&shared.job.id, &path)?.is_some() || shared.in_previous(&path)?.is_some())
+}
+
+/// Whether a directory's marker is written or removed as a raw key, so that its own step must make no request.
+pub(crate) fn handles_marker(shared: &Shared, directory: &RelativePath) -> Result<bool, TransferError> {
+    Ok(bucket(shared).is_some() && (shared.listing.has_marker(directory)? || shared.at_target.has_marker(directory)?))
+}
+
+/// Whether a source's directory has a marker that this pass cannot copy, although its target could hold it.
+fn loses_marker(shared: &Shared, row: &Listed) -> bool {
+    let is_object = shared.sources.get(row.mount).is_some_and(|mount| mount.backend.source_detail() == Detail::Tags);
+    is_object
+        && row.tag.is_revision()
+        && shared.job.mode != Mode::Check
+        && shared.target.keeps_attributes()
+        && (bucket(shared).is_none() || shared.job.source_root.is_some())
+}
+
+/// Reports the marker of a source's directory that will be missing in a bucket.
+pub(crate) fn report_marker(shared: &Shared, row: &Listed, there: Option<&Listed>) -> Result<(), TransferError> {
+    if !loses_marker(shared, row)
+        || shared.listing.has_marker(&row.path)?
+        || row.entry != Entry::DIRECTORY
+        || there.is_some_and(|there| !there.tag.0.is_empty())
+        || !shared.listing.has_children(&row.path)?
+    {
+        return Ok(());
+    }
+    shared.listing.report(&ReportedFile::new(format!("{}/", row.path), FileReason::Unsupported, MARKER_LEFT_OUT))
+}
+
+/// Whether the target's marker of a directory with this mode must not be written anew: it is a raw key of this pass,
+/// or an earlier pass has copied it with its attributes.
+pub(crate) fn keeps_marker(shared: &Shared, directory: &RelativePath, mode: u32) -> Result<bool, TransferError> {
+    // The mode of a version's directory may have to be written into a marker that the target has.
+    if handles_marker(shared, directory)?
+        && (shared.job.source_root.is_none() || shared.listing.has_marker(directory)?)
+    {
+        return Ok(true);
+    }
+    let exists = shared.target.keeps_attributes()
+        && shared.at_target.get(directory)?.is_some_and(|there| there.entry.is_directory() && !there.tag.0.is_empty());
+    let Some(marker) = raw_keys::marker_of(directory).filter(|_| exists) else { return Ok(false) };
+    match shared.journal.done_file(&shared.job.id, &marker)? {
+        Some(DoneFile { entry: Entry::File(file), .. }) if file.mode == mode => Ok(true),
+        // The marker is about to lose its attributes, which its tag would not show to a later pass.
+        Some(_) => shared.journal.forget_files(&shared.job.id, &[marker]).map(|()| false),
+        None => Ok(false),
+    }
+}
+
+/// Records that the step of a directory has written a plain marker in place of the source's.
+pub(crate) fn note_plain_marker(shared: &Shared, row: &Listed) -> Result<(), TransferError> {
+    const WHY: &str = "through a relay, its marker is written without a content type, metadata or tags";
+    if !loses_marker(shared, row) {
+        return Ok(());
+    }
+    shared.listing.withdraw_report(&format!("{}/", row.path), MARKER_LEFT_OUT)?;
+    if shared.source(row).0.as_relay().is_some() {
+        shared.report(&row.path, FileReason::MetadataDropped, WHY)?;
+    }
+    Ok(())
+}
+
+/// Returns the plan without its markers if it removes too many files then. Markers that stay must not make the loss of
+/// most files look small.
+pub(crate) fn without_markers_if_refused(shared: &Shared, planned: Changes) -> Result<Changes, TransferError> {
+    let Some(rules) = shared.job.mode.rules().filter(|_| planned.removed > 0 && bucket(shared).is_some()) else {
+        return Ok(planned);
+    };
+    let mut files = planned;
+    let mut staying = shared.listing.count_raw_in("entries", raw_keys::MARKER_END)?;
+    let removed = shared.steps.writes.count_raw_in(OWN_REMOVALS, raw_keys::MARKER_END)?;
+    let mut known = staying + removed;
+    let mut page = shared.steps.writes.raw_page(None)?;
+    while let Some(last) = page.last() {
+        for row in page.iter().filter(|row| row.path.as_str().ends_with(raw_keys::MARKER_END)) {
+            let is_there = shared.at_target.get(&row.path)?.is_some();
+            known -= u64::from(!is_there || shared.journal.done_file(&shared.job.id, &row.path)?.is_none());
+            if !is_there {
+                files.added = files.added.saturating_sub(1);
+                staying -= 1;
+            }
+        }
+        page = shared.steps.writes.raw_page(Some(&last.path))?;
+    }
+    for count in [&mut files.unchanged, &mut files.compared, &mut files.changed] {
+        let markers = staying.min(*count);
+        *count -= markers;
+        staying -= markers;
+    }
+    files.removed = files.removed.saturating_sub(removed);
+    files.previous_files = files.previous_files.saturating_sub(known);
+    let is_refused = MirrorRules { recently_removed: 0, ..rules }.refusal(&files).is_some();
+    Ok(if is_refused && rules.refusal(&planned).is_none() { files } else { planned })
+}

@@ -1,0 +1,119 @@
+//! Asks the sources to restore the archived objects that a pass could not copy.
+//!
+//! This module keeps no state, because a store answers a repeated restore request with the state of the first request.
+//! Objects leave the report once they are copied, so each pass continues with the next batch.
+
+use fluvial_base::archive::{RestoreTier, Restores};
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::RelativePath;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+
+use crate::TransferError;
+use crate::backend::advice::ARCHIVED_CODE;
+use crate::backend::bucket::Restore;
+use crate::copy::state::shared::Shared;
+use crate::records::listing::{Listed, PAGE};
+
+/// How many days a restored object stays readable. An object that is not copied in that time must be restored, and paid
+/// for, again.
+const DAYS: u32 = 7;
+const BATCH_FILES: u64 = 1_000_000;
+const BATCH_BYTES: u64 = 10 << 40;
+const CONCURRENT_REQUESTS: usize = 32;
+
+pub(crate) async fn restore(shared: &Shared) -> Result<Restores, TransferError> {
+    let (mut restores, mut after) = (Restores::default(), String::new());
+    let Some(tier) = shared.job.restore else { return Ok(restores) };
+    loop {
+        let page = shared.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
+        let Some(last) = page.last() else { return Ok(restores) };
+        after.clone_from(&last.path);
+        let mut rows = Vec::new();
+        for path in page.iter().flat_map(|file| RelativePath::parse(&file.path)) {
+            rows.extend(shared.listing.get(&path)?);
+        }
+        let taken = fitting(&restores, rows.iter().map(Listed::size));
+        restores.queued += (rows.len() - taken) as u64;
+        let requests: Vec<_> = rows[..taken].iter().map(|row| request(shared, row, tier)).collect();
+        let answers: Vec<_> = stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect().await?;
+        for (row, answer) in rows.iter().zip(answers) {
+            match answer {
+                Some(Restore::Readable) => restores.readable += 1,
+                Some(_) => {
+                    restores.pending += 1;
+                    restores.pending_bytes += row.size();
+                }
+                None => {}
+            }
+        }
+    }
+}
+
+/// Returns how many more objects of these sizes fit into the batch. The last object may exceed the byte limit, so that
+/// no object is too large to be restored.
+fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
+    let (mut files, mut bytes) = (batch.pending, batch.pending_bytes);
+    let fits = |size: &u64| {
+        let has_room = files < BATCH_FILES && bytes < BATCH_BYTES;
+        (files, bytes) = (files + 1, bytes.saturating_add(*size));
+        has_room
+    };
+    sizes.take_while(fits).count()
+}
+
+/// Asks the source to restore one object. Returns `None` if that is impossible, and adds the reason to the report.
+async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Option<Restore>, TransferError> {
+    let (source, path) = shared.source(row);
+    let is_repeated = shared.restored.has(&row.path);
+    let asked = source.as_bucket().map(|bucket| {
+        if is_repeated { bucket.restore_again(&path, tier, DAYS) } else { bucket.restore(&path, tier, DAYS) }
+    });
+    let why = match asked {
+        None => "it is read through a relay or from a kept version".to_owned(),
+        Some(asked) => match asked.await {
+            Ok(Restore::ArchivedAgain) => {
+                "it was archived again before it was copied; pause the lifecycle rule that archives it".to_owned()
+            }
+            Ok(state) => {
+                shared.restored.add(&row.path);
+                return Ok(Some(state));
+            }
+            // The object was deleted, so the next listing will not include it.
+            Err(TransferError::NotFound { .. }) => return Ok(Some(Restore::Readable)),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => chain(&error),
+        },
+    };
+    shared
+        .report(&row.path, FileReason::Archived, &format!("it is archived, and cannot be restored: {why}"))
+        .map(|()| None)
+}
+
+/// Adds advice to the error of a pass that writes into an archive class and must read its own objects back. Restoring
+/// objects would not help there.
+pub(crate) fn with_advice(shared: &Shared, mut error: TransferError) -> TransferError {
+    if let TransferError::Refused { backend, code, advice, .. } = &mut error
+        && code.as_str() == ARCHIVED_CODE
+        && backend.as_str() == shared.target.name()
+        && shared.job.target.option("storage_class").is_some()
+    {
+        *advice = "an archived object cannot be read back to verify it, or kept for a version; \
+                   choose another storage class, and let a lifecycle rule archive the copy";
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_bounded_by_count_and_size_but_never_empty() {
+        let empty = Restores::default();
+        assert_eq!(fitting(&empty, [BATCH_BYTES * 2, 1].into_iter()), 1);
+        assert_eq!(fitting(&empty, [BATCH_BYTES / 2; 3].into_iter()), 2);
+        assert_eq!(fitting(&Restores { pending: BATCH_FILES - 2, ..empty }, [1; 5].into_iter()), 2);
+        assert_eq!(fitting(&Restores { pending_bytes: BATCH_BYTES, ..empty }, [1].into_iter()), 0);
+    }
+}

@@ -1,0 +1,162 @@
+//! Writes the commit files of tables after their data files, and only if all the data files have arrived.
+//!
+//! Programs read every file in a directory that has a marker such as `_SUCCESS`. The marker is therefore removed while
+//! files are replaced, and written again after the removals.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::RelativePath;
+use tokio::task::JoinSet;
+
+use super::file::{record_intents, spawn_copies};
+use crate::TransferError;
+use crate::copy::remove;
+use crate::copy::state::shared::{Shared, settle_all};
+use crate::copy::state::steps::Owner;
+use crate::gate::Permit;
+use crate::records::listing::{Listed, PAGE, Rows};
+use crate::records::table_formats::{Commit, MARKED, Role, is_temporary, order};
+
+/// How long a table's old files stay after a new commit, so that readers of the previous commit can finish.
+const READER_GRACE: Duration = Duration::from_secs(2);
+const WITHHELD: &str = "this commit is withheld, because";
+
+/// The planned steps that concern commits.
+#[derive(Default)]
+pub(crate) struct Commits {
+    /// The markers at the target that are removed before any other step.
+    withdrawn: Vec<Listed>,
+    /// The groups of commits that are written, one group after the other, before the removals.
+    pub(crate) waves: Vec<Vec<RelativePath>>,
+    /// The groups that are written after the removals: the markers of directories that lose files.
+    pub(crate) late_markers: Vec<Vec<RelativePath>>,
+    /// Whether the pass removes files from a table that still exists at the source. The commit that made them obsolete
+    /// may have been written only a moment ago, by the previous pass.
+    needs_grace: bool,
+}
+
+impl Commits {
+    pub(crate) fn plan(shared: &Shared) -> Result<Self, TransferError> {
+        let Shared { job, tables, steps, .. } = shared;
+        if tables.is_empty() {
+            return Ok(Self::default());
+        }
+        // The tables that get new data files, and the tables whose data files are replaced or removed.
+        let (mut growing, mut losing) = (HashSet::new(), HashSet::new());
+        let holders = |row: &Listed| -> Vec<RelativePath> {
+            let is_data = |table: &&RelativePath| !is_temporary(&row.path.as_str()[table.as_str().len()..]);
+            tables.around(&row.path).filter(is_data).cloned().collect()
+        };
+        let (mut versions, mut markers, mut replaced, mut removed) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut rows = Rows::of(&steps.writes);
+        while let Some(row) = rows.next()? {
+            match tables.commit(&row) {
+                Some(commit) if commit.role == Role::Marker => {
+                    replaced.extend(outdated(shared, &row)?.map(|there| (there, commit.table.clone())));
+                    markers.push((row.path, commit));
+                }
+                Some(commit) => versions.push((row.path, commit)),
+                None if row.entry.is_directory() || tables.around(&row.path).next().is_none() => {}
+                None if outdated(shared, &row)?.is_some() => losing.extend(holders(&row)),
+                None => growing.extend(holders(&row)),
+            }
+        }
+        growing.extend(losing.iter().cloned());
+        remove::for_files(shared, false, |there| {
+            match tables.commit(&there) {
+                Some(commit) if commit.role == Role::Marker => removed.push((there, commit.table)),
+                _ => losing.extend(holders(&there)),
+            }
+            Ok(())
+        })?;
+        let removes_first = job.mode.rules().is_some_and(|rules| rules.delete_before);
+        replaced.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
+        removed.retain(|(_, table)| growing.contains(table) || removes_first);
+        let needs_grace =
+            shared.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
+        let (late, early): (Vec<_>, Vec<_>) =
+            markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
+        versions.extend(early);
+        // An error is ignored here, because an unreadable listing fails the pass in a later step.
+        let exists = |path: &RelativePath| shared.at_target.get(path).is_ok_and(|there| there.is_some());
+        Ok(Self {
+            withdrawn: replaced.into_iter().chain(removed).map(|(there, _)| there).collect(),
+            needs_grace,
+            waves: order::to_write(versions, exists),
+            late_markers: order::to_write(late, exists),
+        })
+    }
+
+    /// Removes what readers must not see together with the new files: old markers, and other people's commits.
+    pub(crate) async fn withdraw(&self, shared: &Arc<Shared>, permit: &Permit) -> Result<(), TransferError> {
+        if shared.job.mode.rules().is_some_and(|rules| rules.delete_foreign) {
+            Box::pin(remove::remove_commits(shared, permit, remove::Which::Foreign)).await?;
+        }
+        for page in self.withdrawn.chunks(PAGE) {
+            remove::withdraw(shared, permit, page).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn wait_for_readers(&self) {
+        if self.needs_grace {
+            tokio::time::sleep(READER_GRACE).await;
+        }
+    }
+}
+
+/// Returns the target's file at the row's path, if Fluvial wrote that file and the source's file has changed since.
+fn outdated(shared: &Shared, row: &Listed) -> Result<Option<Listed>, TransferError> {
+    let Some(there) = shared.at_target.get(&row.path)?.filter(|it| !it.entry.is_directory()) else { return Ok(None) };
+    let is_unchanged =
+        shared.journal.done_file(&shared.job.id, &row.path)?.is_some_and(|it| shared.is_unchanged(row, &it));
+    Ok((!is_unchanged && shared.steps.owner(&row.path)? == Owner::Fluvial).then_some(there))
+}
+
+/// Writes the groups of commits in order. Each group starts only when the previous group is durable.
+pub(crate) async fn write(shared: &Arc<Shared>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
+    for page in waves.iter().flat_map(|wave| wave.chunks(PAGE)) {
+        let (page, mut set) = (page.to_vec(), JoinSet::new());
+        let rows = shared.blocking(move |shared| admit(shared, &page)).await?;
+        spawn_copies(shared, &mut set, rows).await?;
+        settle_all(&mut set).await?;
+    }
+    Ok(())
+}
+
+/// Returns the rows of the commits that may be written. The other commits are reported as withheld, which also holds
+/// back the pass's removals.
+fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
+    let (mut rows, mut lacking) = (Vec::new(), HashMap::new());
+    for path in paths {
+        let Some((row, Commit { table, role, .. })) = shared.steps.writes.get(path)?.zip(Commit::at(path)) else {
+            continue;
+        };
+        if !lacking.contains_key(&table) {
+            let file = shared.listing.find_reported_below(&table, |file| {
+                (file.reason.is_failure() || file.reason == FileReason::Vanished)
+                    && !is_temporary(&file.path[table.as_str().len()..])
+            })?;
+            let why = file.map(|file| match file.message {
+                message if message.starts_with(WITHHELD) => message,
+                _ => format!("{WITHHELD} {:?} was not copied", file.path),
+            });
+            lacking.insert(table.clone(), why);
+        }
+        if let Some(why) = &lacking[&table] {
+            shared.report(path, FileReason::Refused, why)?;
+        } else if role == Role::Marker && shared.steps.keeps_below(&table)? {
+            withhold_marker(shared, path)?;
+        } else {
+            rows.push(row);
+        }
+    }
+    record_intents(shared, rows.iter().map(|row| row.path.clone()).collect()).map(|()| rows)
+}
+
+pub(crate) fn withhold_marker(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
+    shared.report(path, FileReason::Refused, &format!("{WITHHELD} old files are still in its directory"))
+}

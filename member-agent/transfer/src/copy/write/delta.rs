@@ -1,0 +1,254 @@
+//! Transfers only the changed chunks of a relayed file, and takes the other chunks from the old version at the target.
+//!
+//! The source's agent and the target's agent cut their versions into [`crate::hashing::chunks`] at the same time. The
+//! source's agent also hashes each part.
+//!
+//! Invariant: a part that contains bytes of the old version is used only if it matches the source's digest. Otherwise
+//! the whole part is read from the source, so a damaged or vanished old version does no harm.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use fluvial_base::manifest::{Digest, Entry};
+use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::reuse::Candidates;
+use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::backend::local::blocking;
+use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
+use crate::copy::state::shared::{FileError, Shared, hash, version};
+use crate::flow::{Load, Slot, Step};
+use crate::hashing::chunks::{STEP, average_size, read_chunks};
+use crate::records::listing::Listed;
+
+/// A smaller file is not worth the additional round trip.
+const SMALLEST_FILE: u64 = 4 << 20;
+/// A file is cut in up to this many segments at once. Each boundary costs a few chunks.
+const SEGMENTS: u64 = 4;
+const SMALLEST_SEGMENT: u64 = 64 << 20;
+/// How many matches of a file are kept, the longest first. They take 768 KiB of memory.
+const MOST_MATCHES: usize = 1 << 15;
+/// The memory that one chunk needs during the comparison: its own entry, and an entry in the index or among the
+/// matches.
+const BYTES_PER_CHUNK: u64 = 32;
+/// How many pieces of a part are read at the same time.
+const PIECES: usize = 32;
+
+/// A range of the new version that the old one has too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Match {
+    range: Range<u64>,
+    old_offset: u64,
+}
+
+/// What a file has in common with its old version.
+pub(crate) struct Delta {
+    /// The backend that has the old version, at the same path.
+    old: Arc<dyn StorageBackend>,
+    matches: Vec<Match>,
+    part_size: u64,
+    /// The source's digest of each part.
+    parts: Vec<Digest>,
+    reused: AtomicU64,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl Delta {
+    /// Bytes that were taken from the old version so far.
+    pub(crate) fn reused(&self) -> u64 {
+        self.reused.load(Ordering::Relaxed)
+    }
+}
+
+impl Shared {
+    /// The backend that has an earlier version of a file, and that version's size.
+    fn old_version(&self, candidates: &Candidates) -> Option<(Arc<dyn StorageBackend>, u64)> {
+        let (backend, entry) = if self.job.mode.is_in_place() {
+            (&self.target, &candidates.there.as_ref()?.entry)
+        } else {
+            (&self.previous.as_ref()?.backend, &candidates.in_previous.as_ref()?.entry)
+        };
+        let Entry::File(file) = entry else { return None };
+        Some((backend.clone(), file.size))
+    }
+
+    /// Compares a file with its old version. Returns `None` if all of it is to be transferred.
+    pub(crate) async fn delta(&self, row: &Listed, candidates: &Candidates) -> Result<Option<Arc<Delta>>, FileError> {
+        let ((source, below), size) = (self.source(row), row.size());
+        let Some((relay, (old, old_size))) = source.as_relay().zip(self.old_version(candidates)) else {
+            return Ok(None);
+        };
+        if size.min(old_size) < SMALLEST_FILE {
+            return Ok(None);
+        }
+        let (largest, part_size) = (size.max(old_size), self.part_size(size));
+        let segment = largest.div_ceil(SEGMENTS).max(SMALLEST_SEGMENT).next_multiple_of(part_size);
+        let (average_size, tag) = (average_size(largest), version(&row.tag).cloned());
+        let of_new = ChunkRequest { path: below, tag, range: 0..size, average_size, part_size: Some(part_size) };
+        let of_old =
+            ChunkRequest { path: row.path.clone(), tag: None, range: 0..old_size, average_size, part_size: None };
+        let tables = (of_new.most_chunks() + of_old.most_chunks()) as u64 * BYTES_PER_CHUNK;
+        let (of_new, of_old) = (segments(&of_new, segment), segments(&of_old, segment));
+        let memory = tables + of_old.len() as u64 * STEP;
+        if self.job.memory.is_some_and(|most| memory > most) {
+            return Ok(None);
+        }
+        let turn = self.deltas.clone().acquire_owned().await.map_err(|_| TransferError::Cancelled { op: "copy" })?;
+        let _memory = self.flow.memory(memory).await?;
+
+        // An older agent or an unreadable old version ends the comparison without an error.
+        let cut_new = try_join_all(of_new.iter().map(|request| async { relay.chunks(request).await?.ok_or(None) }));
+        let cut_old =
+            try_join_all(of_old.iter().map(|request| async { read_chunks(&*old, request).await.map_err(|_| None) }));
+        let (in_new, in_old) = match tokio::try_join!(cut_new, cut_old) {
+            Ok(both) => both,
+            Err(None) => return Ok(None),
+            Err(Some(error)) => return Err(self.source_error(error)),
+        };
+        let parts = in_new.iter().flat_map(|segment| &segment.parts).copied().collect();
+        let matches = blocking(move || Ok(matches(placed(of_new, in_new), placed(of_old, in_old)))).await?;
+        let delta = Delta { old, matches, part_size, parts, reused: AtomicU64::new(0), _turn: turn };
+        Ok((!delta.matches.is_empty()).then(|| Arc::new(delta)))
+    }
+
+    /// Reads a whole part, of which only the changed chunks are transferred.
+    pub(crate) async fn read_changed(
+        &self,
+        row: &Listed,
+        delta: &Delta,
+        offset: u64,
+        length: u64,
+    ) -> Result<(Bytes, Slot), FileError> {
+        // Twice the length is reserved, because the pieces and the assembled part are in memory together.
+        let slot = self.flow.admit(Load::Part, 2 * length).await?;
+        let (data, reused) = slot.run(Step::Source, self.assemble(row, delta, offset..offset + length)).await?;
+        let digest = self.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
+        if delta.parts.get((offset / delta.part_size) as usize) == Some(&digest) {
+            delta.reused.fetch_add(reused, Ordering::Relaxed);
+            return Ok((data, slot));
+        }
+        Ok((slot.run(Step::Source, self.read(row, offset, length)).await?, slot))
+    }
+
+    /// Returns a part, and how many of its bytes are from the old version.
+    async fn assemble(&self, row: &Listed, delta: &Delta, part: Range<u64>) -> Result<(Bytes, u64), FileError> {
+        let (mut data, mut reused) = (Vec::with_capacity((part.end - part.start) as usize), 0);
+        let read = |(range, old_offset): (Range<u64>, Option<u64>)| async move {
+            let length = range.end - range.start;
+            if let Some(offset) = old_offset
+                && let Ok(piece) = delta.old.read(&row.path, None, offset, length).await
+            {
+                return Ok((piece, length));
+            }
+            self.read(row, range.start, length).await.map(|piece| (piece, 0))
+        };
+        let mut pieces = futures::stream::iter(pieces(&delta.matches, part)).map(read).buffered(PIECES);
+        while let Some((piece, of_old)) = pieces.try_next().await? {
+            data.extend_from_slice(&piece);
+            reused += of_old;
+        }
+        Ok((data.into(), reused))
+    }
+}
+
+fn segments(file: &ChunkRequest, size: u64) -> Vec<ChunkRequest> {
+    let segment = |start| ChunkRequest { range: start..file.range.end.min(start + size), ..file.clone() };
+    file.range.clone().step_by(size as usize).map(segment).collect()
+}
+
+/// The chunks of all segments, each with its offset in the file.
+fn placed(segments: Vec<ChunkRequest>, found: Vec<Chunks>) -> impl Iterator<Item = (u64, Chunk)> {
+    segments.into_iter().zip(found).flat_map(|(segment, found)| {
+        found.chunks.into_iter().scan(segment.range, |left, chunk| {
+            let offset = left.start;
+            left.start += u64::from(chunk.length);
+            (left.start <= left.end).then_some((offset, chunk))
+        })
+    })
+}
+
+/// Finds the runs of chunks that both versions have, in the order of the new version.
+fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u64, Chunk)>) -> Vec<Match> {
+    let mut index: Vec<(u64, u64)> = old.map(|(offset, chunk)| (chunk.hash, offset)).collect();
+    index.sort_unstable();
+    let mut found: Vec<Match> = Vec::new();
+    for (offset, Chunk { hash, length }) in new {
+        let end = offset + u64::from(length);
+        if let Some(last) = found.last_mut().filter(|last| last.range.end == offset)
+            && index.binary_search(&(hash, last.old_offset + (offset - last.range.start))).is_ok()
+        {
+            last.range.end = end;
+        } else if let Some(&(first, old_offset)) = index.get(index.partition_point(|(other, _)| *other < hash))
+            && first == hash
+        {
+            found.push(Match { range: offset..end, old_offset });
+        }
+    }
+    found.sort_unstable_by_key(|found| Reverse(found.range.end - found.range.start));
+    found.truncate(MOST_MATCHES);
+    found.shrink_to_fit();
+    found.sort_unstable_by_key(|found| (found.range.start, found.range.end));
+    found
+}
+
+/// Divides a part into ranges. A range that the old version has too comes with its offset in the old version.
+fn pieces(matches: &[Match], part: Range<u64>) -> Vec<(Range<u64>, Option<u64>)> {
+    let (mut pieces, mut at) = (Vec::new(), part.start);
+    let first = matches.partition_point(|found| found.range.end <= part.start);
+    for Match { range, old_offset } in matches[first..].iter().take_while(|found| found.range.start < part.end) {
+        let (start, end) = (range.start.max(at), range.end.min(part.end));
+        pieces.extend([(at..start, None), (start..end, Some(old_offset + (start - range.start)))]);
+        at = end;
+    }
+    pieces.push((at..part.end, None));
+    pieces.retain(|(range, _)| !range.is_empty());
+    pieces
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// In these files, the chunk `n` consists of `n` bytes of that value.
+    fn chunks(file: &[u8]) -> impl Iterator<Item = (u64, Chunk)> {
+        file.iter().scan(0, |end, &n| {
+            *end += u64::from(n);
+            Some((*end - u64::from(n), Chunk { hash: n.into(), length: n.into() }))
+        })
+    }
+
+    #[test]
+    fn a_run_of_equal_chunks_is_one_match() {
+        let found = matches(chunks(&[3, 2, 2, 2, 2]), chunks(&[1, 2, 2, 2, 2]));
+        assert_eq!(found, [Match { range: 3..11, old_offset: 1 }]);
+    }
+
+    proptest! {
+        #[test]
+        fn pieces_make_up_the_file_and_only_new_chunks_are_transferred(
+            old in prop::collection::vec(1_u8..8, 0..20),
+            new in prop::collection::vec(1_u8..10, 0..20),
+            part_size in 1_usize..30,
+        ) {
+            let found = matches(chunks(&new), chunks(&old));
+            let [old, new] = [old, new].map(|file| file.into_iter().flat_map(|n| vec![n; n.into()]).collect::<Vec<_>>());
+            let mut built: Vec<u8> = Vec::new();
+            for start in (0..new.len()).step_by(part_size) {
+                for (range, old_offset) in pieces(&found, start as u64..new.len().min(start + part_size) as u64) {
+                    let wanted = &new[range.start as usize..range.end as usize];
+                    prop_assert!(wanted.iter().all(|byte| old.contains(byte) == old_offset.is_some()));
+                    built.extend(old_offset.map_or(wanted, |at| &old[at as usize..][..wanted.len()]));
+                }
+            }
+            prop_assert_eq!(built, new);
+        }
+    }
+}

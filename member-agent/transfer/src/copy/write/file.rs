@@ -1,0 +1,394 @@
+//! Copies one file: read a single version, write, complete, verify, record.
+//!
+//! A file is verified by the target's own checksum comparison ([`crate::backend::Written::checked`]), or by reading it
+//! back if the target has none or the job requires it. A file that has changed since the listing is copied as it is now,
+//! unless it is the commit of a table.
+
+mod batch;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use tokio::task::JoinSet;
+
+use super::delta::Delta;
+use super::leased::Offered;
+use super::reuse::Candidates;
+use super::server_side::Copied;
+use crate::TransferError;
+use crate::backend::{Attributes, Detail, Found, Tag, Written};
+use crate::copy::job::Mode;
+use crate::copy::plan::foreign;
+use crate::copy::state::buffered::deliver;
+use crate::copy::state::shared::{FileError, Shared, hash, settle};
+use crate::copy::state::steps::Owner;
+use crate::copy::state::verbatim;
+use crate::flow::{Load, Slot, Step};
+use crate::kept::Method;
+use crate::records::listing::Listed;
+
+/// How often a file that keeps changing is attempted. A file of a single part gets more attempts, because it is cheap
+/// to read again.
+const ATTEMPTS_IN_PARTS: u32 = 3;
+const ATTEMPTS_WHOLE: u32 = 12;
+
+/// How a file got to the target.
+enum Outcome {
+    Written,
+    /// The file was written, with this many bytes taken from its old version.
+    Patched(u64),
+    Reused,
+}
+
+/// Records in the journal that the pass intends to write these paths. An intent marks a path as Fluvial's, so paths
+/// that hold somebody else's file are skipped.
+pub(crate) fn record_intents(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+    let mut own = Vec::with_capacity(paths.len());
+    for path in paths {
+        if shared.steps.owner(&path)? != Owner::Other {
+            own.push(path);
+        }
+    }
+    shared.journal.record_intents(&shared.job.id, &own)
+}
+
+/// Starts the copy of each file once there is room for it in `set`.
+pub(crate) async fn spawn_copies(
+    shared: &Arc<Shared>,
+    set: &mut JoinSet<Result<(), TransferError>>,
+    files: Vec<Listed>,
+) -> Result<(), TransferError> {
+    for group in batch::divide(shared, files).await? {
+        while set.len() >= shared.open_files()
+            && let Some(joined) = set.join_next().await
+        {
+            settle(joined)?;
+        }
+        let shared = shared.clone();
+        set.spawn(async move {
+            for row in batch::copy(&shared, group).await? {
+                let copied = copy_entry(shared.clone(), row).await;
+                shared.buffered.before_failing(copied.as_ref().err()).await;
+                copied?;
+            }
+            Ok(())
+        });
+    }
+    Ok(())
+}
+
+/// Copies a file or symlink, or reports why it cannot.
+async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), TransferError> {
+    let (candidates, listed_size) = (shared.candidates(&row)?, row.size());
+    let owner = foreign::before_write(&shared, &row, &candidates).await?;
+    let mut outcome =
+        Box::pin(shared.attempt(&row, &candidates)).await.map_err(|error| shared.unless_in_doubt(&row, error));
+    if matches!(outcome, Err(FileError::Changed))
+        && shared.job.source_root.is_none()
+        && shared.tables.commit(&row).is_some()
+    {
+        outcome = Box::pin(shared.attempt_pinned(&row, &candidates)).await;
+    }
+    let attempts = if row.size() > shared.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
+    for attempt in 1..attempts {
+        if !matches!(outcome, Err(FileError::Changed)) || shared.job.source_root.is_some() {
+            break;
+        }
+        shared.give_up_any(&row.path).await?;
+        tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
+        outcome = Box::pin(shared.attempt_current(&mut row, &candidates)).await;
+        if outcome.is_ok() && shared.detail(&row) == Detail::Full {
+            // Forget the source's tag, because another write within the same tick of the file system's clock would not
+            // change it.
+            shared.journal.forget_source_tag(&shared.job.id, &row.path)?;
+        }
+    }
+    if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && shared.detail(&row) == Detail::Full {
+        shared.give_up_any(&row.path).await?;
+        outcome = Box::pin(shared.attempt_appended(&mut row, &candidates)).await;
+    }
+    if matches!(outcome, Ok(Outcome::Written | Outcome::Patched(_))) {
+        foreign::written(&shared, &row, &candidates, owner)?;
+    }
+    match outcome {
+        Ok(Outcome::Reused) => return foreign::found_equal(&shared, &row, owner),
+        Ok(Outcome::Written) => return shared.count_written(&row, &candidates, 0),
+        Ok(Outcome::Patched(reused)) => return shared.count_written(&row, &candidates, reused),
+        Err(FileError::Skipped(reason, message)) if shared.job.mode != Mode::Check || shared.job.is_read_only() => {
+            shared.report(&row.path, reason, &message)?;
+        }
+        Err(FileError::Other(error)) => {
+            if let Some(error) = verbatim::leave_out_if_refused(&shared, &row.path, error)? {
+                shared.report_refusal(&row.path, error).await?;
+            }
+        }
+        Err(_) if shared.job.mode == Mode::Check => match &candidates.there {
+            Some(_) => shared.report(&row.path, FileReason::Different, "its contents differ")?,
+            None => shared.report(&row.path, FileReason::Missing, "it is missing")?,
+        },
+        Err(_) if shared.job.mode.reports_lost() => {
+            shared.report(&row.path, FileReason::Lost, "its contents are not those of this version")?;
+        }
+        Err(_) if shared.job.source_root.is_some() => {
+            return Err(TransferError::SourceDiffers { paths: vec![row.path] });
+        }
+        Err(_) => {
+            let may_skip = shared.job.mode.rules().is_some_and(|rules| rules.skips_busy)
+                && shared.tables.around(&row.path).next().is_none();
+            let reason = if may_skip { FileReason::Busy } else { FileReason::Changing };
+            shared.report(&row.path, reason, "it changed during every attempt to read it")?;
+        }
+    }
+    shared.give_up_failed(&row.path).await?;
+    if shared.job.mode.is_in_place() && shared.steps.keep_old_name(&row.path)? {
+        shared.tally().held_back += 1;
+    }
+    Ok(())
+}
+
+impl Shared {
+    fn count_written(&self, row: &Listed, candidates: &Candidates, reused: u64) -> Result<(), TransferError> {
+        self.meter.written.fetch_add(row.entry.totals().bytes, Ordering::Relaxed);
+        let mut tally = self.tally();
+        tally.bytes += row.entry.totals().bytes.saturating_sub(reused);
+        if candidates.there.is_some() || candidates.in_previous.is_some() {
+            tally.changed += 1;
+        } else {
+            tally.added += 1;
+        }
+        if self.job.mode == Mode::Check { self.report(&row.path, FileReason::Repaired, "") } else { Ok(()) }
+    }
+
+    /// Copies the version of the file that the listing shows.
+    async fn attempt(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
+        if self.job.server_side {
+            match Box::pin(self.copy_in_store(row, candidates)).await? {
+                Some(Copied::New) => return Ok(Outcome::Written),
+                Some(Copied::Known) => return Ok(Outcome::Reused),
+                None => {}
+            }
+        }
+        if self.reuse_without_download(row, candidates).await? {
+            return Ok(Outcome::Reused);
+        }
+        if self.job.is_read_only() || row.mount == Listed::NOWHERE {
+            return Err(FileError::Changed);
+        }
+        let Entry::File(listed) = row.entry else { return self.link(row, row.entry.clone()).await };
+        if self.try_server_side_copy(row, &listed).await? {
+            return Ok(Outcome::Written);
+        }
+        if let Some(delta) = Box::pin(self.delta(row, candidates)).await? {
+            return Box::pin(self.patch(row, &delta, candidates)).await;
+        }
+        if listed.size > self.part_size(listed.size) {
+            let _open = self.flow.open_large().await;
+            let described = async { tokio::try_join!(self.describe(row), self.attributes(row)) };
+            let (Entry::File(file), attributes) = self.flow.observe(Step::Source, described).await? else {
+                return Err(FileError::Changed);
+            };
+            self.large(row, &file, &attributes, None).await?;
+            return Ok(Outcome::Written);
+        }
+        let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
+        let slot = self.flow.admit(Load::File, listed.size).await?;
+        let (backend, path) = self.source(row);
+        let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed.size).await {
+            (self.describe(row).await?, self.attributes(row).await?, data)
+        } else if backend.source_detail() == Detail::Tags {
+            let read = self.read_source(row, || backend.read_listed(&path, &row.tag, listed.size));
+            slot.run(Step::Source, self.buffered.read(read)).await.map_err(|error| self.source_error(error))?
+        } else {
+            (row.entry.clone(), Attributes::default(), slot.run(Step::Source, self.read(row, 0, listed.size)).await?)
+        };
+        let entry = if self.detail(row) == Detail::Full { row.entry.clone() } else { entry };
+        self.write_whole(row, entry, &attributes, (data, slot), candidates).await
+    }
+
+    /// Copies the listed version of a file, reusing the chunks that the target already has.
+    async fn patch(
+        self: &Arc<Self>,
+        row: &Listed,
+        delta: &Arc<Delta>,
+        candidates: &Candidates,
+    ) -> Result<Outcome, FileError> {
+        let Entry::File(file) = self.describe(row).await? else { return Err(FileError::Changed) };
+        let attributes = self.attributes(row).await?;
+        if file.size > self.part_size(file.size) {
+            self.large(row, &file, &attributes, Some(delta)).await?;
+        } else {
+            let read = self.read_changed(row, delta, 0, file.size).await?;
+            let outcome = self.write_whole(row, Entry::File(file), &attributes, read, candidates).await?;
+            if matches!(outcome, Outcome::Reused) {
+                return Ok(outcome);
+            }
+        }
+        self.meter.unchanged.fetch_add(delta.reused().min(file.size), Ordering::Relaxed);
+        Ok(Outcome::Patched(delta.reused()))
+    }
+
+    /// Copies a commit file that has changed at the source since the listing, from the contents that were saved in
+    /// memory then. The current contents may name data files that this pass does not copy.
+    async fn attempt_pinned(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
+        let Some(pinned) = self.tables.pinned.get(&row.path) else {
+            let why = "this commit was replaced or removed after its table was listed";
+            return Err(FileError::Skipped(FileReason::Changing, why.to_owned()));
+        };
+        let read = (pinned.data.clone(), self.flow.admit(Load::File, row.size()).await?);
+        self.write_whole(row, pinned.entry.clone(), &pinned.attributes, read, candidates).await
+    }
+
+    /// Copies the version that the source has now, and makes `row` describe it.
+    async fn attempt_current(
+        self: &Arc<Self>,
+        row: &mut Listed,
+        candidates: &Candidates,
+    ) -> Result<Outcome, FileError> {
+        let vanished = || FileError::Skipped(FileReason::Vanished, "it left the source before it was read".to_owned());
+        let (backend, path) = self.source(row);
+        let found = match backend.describe(&path).await {
+            Ok(found) if !found.entry.is_directory() => found,
+            Ok(_) | Err(TransferError::NotFound { .. }) => return Err(vanished()),
+            Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => {
+                return Err(vanished());
+            }
+            Err(error) => return Err(self.source_error(error)),
+        };
+        (row.entry, row.tag) = (found.entry, found.tag);
+        let part_size = self.part_size(row.size());
+        if row.size() > part_size || !matches!(row.entry, Entry::File(_)) {
+            return self.attempt(row, &self.candidates(row)?).await;
+        }
+        // Read the metadata and the contents in one call, which gives a busy writer the least time to interfere. Leave
+        // room for a file that has grown.
+        let room = (row.size() * 2).max(64 << 10).min(part_size);
+        let slot = self.flow.admit(Load::File, room).await?;
+        let (Found { entry, tag, .. }, data) =
+            slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.source_error(error))?;
+        if tag != row.tag {
+            (row.entry, row.tag) = (entry, tag);
+        }
+        if data.len() as u64 != row.size() {
+            return Err(FileError::Changed);
+        }
+        self.write_whole(row, row.entry.clone(), &self.attributes(row).await?, (data, slot), candidates).await
+    }
+
+    /// Copies a file that grows faster than it can be read, such as a log, up to its current length. The result is a
+    /// true earlier state of the file only if the file is append-only, which repeated reads must confirm.
+    async fn attempt_appended(
+        self: &Arc<Self>,
+        row: &mut Listed,
+        candidates: &Candidates,
+    ) -> Result<Outcome, FileError> {
+        let ((backend, path), earlier_size) = (self.source(row), row.size());
+        let any = Tag(String::new());
+        let digest_of = async |size| {
+            self.digest_at(backend, &path, &any, size)
+                .await
+                .map_err(|error| self.source_error(error))?
+                .ok_or(FileError::Changed)
+        };
+        let beginning = digest_of(earlier_size).await?;
+        let file = match backend.stat(&path).await.map_err(|error| self.source_error(error))?.entry {
+            Entry::File(file) if file.size >= earlier_size => {
+                File { digest: Some(digest_of(file.size).await?), ..file }
+            }
+            _ => return Err(FileError::Changed),
+        };
+        if digest_of(earlier_size).await? != beginning {
+            return Err(FileError::Changed);
+        }
+        (row.entry, row.tag) = (Entry::File(file), any);
+        if file.size > self.part_size(file.size) {
+            return self.large(row, &file, &Attributes::default(), None).await.map(|()| Outcome::Written);
+        }
+        let slot = self.flow.admit(Load::File, file.size).await?;
+        let data = slot.run(Step::Source, self.read(row, 0, file.size)).await?;
+        self.write_whole(row, row.entry.clone(), &Attributes::default(), (data, slot), candidates).await
+    }
+
+    /// Writes an entry that was read in one piece. An object may have turned out to be a symlink.
+    async fn write_whole(
+        self: &Arc<Self>,
+        row: &Listed,
+        entry: Entry,
+        attributes: &Attributes,
+        (data, slot): (Bytes, Slot),
+        candidates: &Candidates,
+    ) -> Result<Outcome, FileError> {
+        let Entry::File(file) = entry else {
+            self.meter.less(row.size());
+            return self.link(row, entry).await;
+        };
+        let _held = self.buffered.hold();
+        let digest = self.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
+        if file.digest.is_some_and(|expected| expected != digest) {
+            return Err(FileError::Changed);
+        }
+        let file = File { digest: Some(digest), ..file };
+        if self.reuse(row, &file, attributes, candidates, true).await? {
+            return Ok(Outcome::Reused);
+        }
+        self.set_aside(&row.path, file.digest, Method::Link).await?;
+        self.meter.copied(file.size);
+        let typed = self.source(row).0.attributes_to_write(&row.path, attributes);
+        let written = self.to_write(row, &file, attributes, candidates.there.as_ref()).await?;
+        let put = || self.target.put(&row.path, &written, &typed, data.clone());
+        let Written { tag, checked } =
+            slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.meter, put))).await?;
+        drop(data);
+        if !self.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
+            return Err(self.mismatch(&row.path).into());
+        }
+        // The next file need not wait for the journal.
+        drop(slot);
+        self.report_dropped(row, attributes).await?;
+        self.done(row, Entry::File(file), tag).await?;
+        Ok(Outcome::Written)
+    }
+
+    async fn link(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
+        let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
+        self.set_aside(&row.path, None, Method::Link).await?;
+        let Written { tag, checked } = self.target.make_symlink(&row.path, target).await?;
+        // Symlinks stored as objects are verified like files. Native symlinks need no check.
+        if !self.trusts(checked) && self.target.verify_detail() == Detail::Tags {
+            let back = self.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;
+            if back != target.as_bytes() {
+                return Err(self.mismatch(&row.path).into());
+            }
+        }
+        self.done(row, entry, tag).await?;
+        Ok(Outcome::Written)
+    }
+
+    /// Whether the target keeps object tags. Some stores accept tags and discard them, so the tags of one object are
+    /// read back.
+    async fn shows_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
+        let ask = || async {
+            let Some(bucket) = self.target.as_bucket() else { return Ok(true) };
+            bucket.has_tags(path).await.or_else(|error| if error.is_transient() { Err(error) } else { Ok(false) })
+        };
+        self.shows_tags.get_or_try_init(ask).await.copied()
+    }
+
+    pub(crate) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
+        const TAGS_NOT_SHOWN: &str =
+            "its tags were sent, but the store keeps none, or the credentials may not read them";
+        let mut dropped = self.target.keeps_attributes().then(|| self.target.dropped_attributes(attributes)).flatten();
+        let tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
+        if !attributes.tags.is_empty()
+            && self.target.dropped_attributes(&tags()).is_none()
+            && !Box::pin(self.shows_tags(&row.path)).await?
+        {
+            dropped =
+                Some(dropped.map_or_else(|| TAGS_NOT_SHOWN.to_owned(), |others| format!("{others}; {TAGS_NOT_SHOWN}")));
+        }
+        dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))
+    }
+}

@@ -1,0 +1,207 @@
+//! The pass's side of transfers on other [`nodes`](crate::copy::nodes): offers them files and parts, and journals their answers.
+//!
+//! A task that a node declines or fails is done on this machine, so that errors and changing files are handled in one
+//! place.
+//!
+//! Invariant: nodes write only files that the target lacks, and all writes of a pass to such a path have the same contents.
+//! A late write of a lost node therefore destroys nothing.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::Entry;
+use fluvial_base::transfer::Payload;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::reuse::Candidates;
+use crate::TransferError;
+use crate::backend::{Detail, Tag, raw_keys};
+use crate::copy::job::Verify;
+use crate::copy::nodes::{
+    Cluster, CopiedFile, FileTask, Lease, Outcome, PartTask, Pool, Sessions, Settings, SourceFile, Task, machines_for,
+};
+use crate::copy::state::shared::{FileError, Shared};
+use crate::flow::{Load, Step};
+use crate::records::journal::{Done, DonePart};
+use crate::records::listing::Listed;
+
+/// How often the pass looks for new nodes, and how long it reserves work for the nodes that it invited at the start.
+const INVITE_INTERVAL: Duration = Duration::from_secs(1);
+/// The most files in progress. It bounds this machine's memory for files that other nodes are copying.
+const MAX_OPEN_FILES: usize = 8192;
+/// The pause before a task that a node did not finish is tried again. It lets the last requests of a lost node arrive
+/// first. In a store where each write gets a new tag, a late write would otherwise fail the verification.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// Where a transfer takes place.
+pub(crate) enum Offered<T> {
+    /// A node has done the transfer.
+    Done(T),
+    /// This machine must do the transfer, and hold the lease meanwhile.
+    Here(Option<Lease>),
+}
+
+fn source_file(row: &Listed) -> SourceFile {
+    SourceFile { mount: row.mount, path: row.path.clone(), tag: row.tag.0.clone() }
+}
+
+impl Shared {
+    /// Runs `write`, which transfers about `work`, with the help of as many nodes as that amount of work can keep busy.
+    pub(crate) async fn with_nodes<T>(&self, work: Payload, write: impl Future<Output = T>) -> T {
+        let cluster = if machines_for(work) > 1 { self.cluster.clone() } else { None };
+        let Some(cluster) = cluster else { return write.await };
+        let written = tokio::select! {
+            // The pool must be there before the first transfer.
+            biased;
+            never = Box::pin(self.keep_nodes(cluster, work)) => match never {},
+            written = write => written,
+        };
+        self.meter.nodes(None);
+        written
+    }
+
+    async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
+        let (limits, wanted) = (self.job.limits(), machines_for(work));
+        let pool = self.pool.get_or_init(|| Pool::new(cluster, work, limits));
+        let settings = Settings {
+            streams: limits.streams,
+            most_streams: limits.most_streams,
+            part_size: limits.part_size,
+            reads_back: self.job.verify == Verify::ReadBack,
+            mean_bytes: work.bytes / work.requests.max(1),
+        };
+        let mut sessions =
+            Sessions::new(pool.clone(), settings, self.target.name(), self.job.target.context.clone(), wanted - 1);
+        pool.expect(wanted.min(sessions.invite() + 1));
+        let invite = async move {
+            let mut shares = 1;
+            loop {
+                // If the number of streams is fixed, it applies to all machines together and does not grow with their
+                // number.
+                let more = if self.flow.adapts { pool.shares().saturating_sub(shares) } else { 0 };
+                self.streams.add_permits(more * self.flow.most_parts);
+                shares += more;
+                tokio::time::sleep(INVITE_INTERVAL).await;
+                pool.expect(0);
+                sessions.invite();
+                self.meter.nodes(u32::try_from(pool.machines()).ok().filter(|machines| *machines > 1));
+            }
+        };
+        tokio::select! {
+            never = invite => never,
+            () = self.buffered.ending() => std::future::pending().await,
+        }
+    }
+
+    /// How many files may be in progress on all machines together.
+    pub(crate) fn open_files(&self) -> usize {
+        let shares = match self.pool.get() {
+            Some(pool) if self.flow.adapts => pool.shares(),
+            _ => 1,
+        };
+        (self.flow.open_files() * shares).min(MAX_OPEN_FILES)
+    }
+
+    /// Offers a task to the nodes until one of them has done it or it is assigned to this machine. Pausing the copy
+    /// waits until the returned token is dropped.
+    async fn offer(
+        &self,
+        pool: &Arc<Pool>,
+        load: Load,
+        bytes: u64,
+        task: Task,
+    ) -> Offered<(Outcome, TaskTrackerToken)> {
+        loop {
+            let lease = self.buffered.read(pool.lease(&self.flow, load, bytes)).await;
+            let Some(node) = &lease.node else { return Offered::Here(Some(lease)) };
+            self.buffered.read(pool.cluster.charge(bytes)).await;
+            let held = self.buffered.hold();
+            let outcome = node.ask(task.clone()).await;
+            if let (Task::File(file), None | Some(Outcome::Failed(_))) = (&task, &outcome) {
+                pool.doubt(&file.source.path);
+            }
+            match outcome {
+                Some(done @ (Outcome::File(_) | Outcome::Part(..))) => return Offered::Done((done, held)),
+                Some(Outcome::Declined | Outcome::Failed(_)) => return Offered::Here(None),
+                Some(Outcome::Returned) | None => {
+                    drop((held, lease));
+                    tokio::time::sleep(SETTLE).await;
+                }
+            }
+        }
+    }
+
+    /// Commits are written after the nodes have left, so that no late write can put one out of order.
+    fn pool_for(&self, row: &Listed) -> Option<&Arc<Pool>> {
+        let pool = self.pool.get()?;
+        // The backends of other nodes would take the path of a raw key literally.
+        if self.tables.commit(row).is_some() || raw_keys::is_raw(&row.path) {
+            return None;
+        }
+        Some(pool)
+    }
+
+    /// Offers a single-part file to all machines, unless the file must first be compared with a file at the target.
+    pub(crate) async fn offer_file(&self, row: &Listed, candidates: &Candidates) -> Result<Offered<()>, TransferError> {
+        let is_new = candidates.there.is_none()
+            && candidates.old_name.is_none()
+            && self.spool.leftover(row, 0, row.size()).is_none();
+        let (Some(pool), Entry::File(listed), true) = (self.pool_for(row), &row.entry, is_new) else {
+            return Ok(Offered::Here(None));
+        };
+        let is_described = self.detail(row) == Detail::Full;
+        let task = Task::File(FileTask { source: source_file(row), listed: (*listed).into(), is_described });
+        match Box::pin(self.offer(pool, Load::File, listed.size, task)).await {
+            Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _held)) => {
+                self.meter.copied(listed.size);
+                dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))?;
+                self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
+                Ok(Offered::Done(()))
+            }
+            Offered::Done(_) => Ok(Offered::Here(None)),
+            Offered::Here(lease) => Ok(Offered::Here(lease)),
+        }
+    }
+
+    /// Offers one part of a file to all machines.
+    pub(crate) async fn offer_part(
+        &self,
+        row: &Listed,
+        upload: &str,
+        number: usize,
+        offset: u64,
+        length: u64,
+    ) -> Result<Offered<DonePart>, TransferError> {
+        let (Some(pool), Ok(number)) = (self.pool_for(row), u32::try_from(number)) else {
+            return Ok(Offered::Here(None));
+        };
+        // A spooled part is already on this machine, and an upload with ordered parts belongs to one of its connections.
+        if self.spool.leftover(row, offset, length).is_some() || self.target.part_limits().in_order {
+            return Ok(Offered::Here(None));
+        }
+        let task = Task::Part(PartTask { source: source_file(row), upload: upload.to_owned(), number, offset, length });
+        match Box::pin(self.offer(pool, Load::Part, length, task)).await {
+            Offered::Done((Outcome::Part(value, receipt), _held)) => {
+                self.meter.copied(length);
+                let part = DonePart { path: row.path.clone(), number, value, receipt };
+                self.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;
+                Ok(Offered::Done(part))
+            }
+            Offered::Done(_) => Ok(Offered::Here(None)),
+            Offered::Here(lease) => Ok(Offered::Here(lease)),
+        }
+    }
+
+    /// Skips a changed file instead of copying its new version, if a lost node may still overwrite it with the listed
+    /// version.
+    pub(crate) fn unless_in_doubt(&self, row: &Listed, error: FileError) -> FileError {
+        let is_in_doubt = || self.pool.get().is_some_and(|pool| pool.is_in_doubt(&row.path));
+        if matches!(error, FileError::Changed) && self.job.source_root.is_none() && is_in_doubt() {
+            let why = "it changed while a node that was lost may still have been writing it";
+            return FileError::Skipped(FileReason::Changing, why.to_owned());
+        }
+        error
+    }
+}

@@ -1,0 +1,112 @@
+//! Group commit: the streams' writes are made durable in batches, first at the target and then in the journal.
+//!
+//! A stream waits until its part, file or batch of local files is recorded, so a kill loses at most one of these per
+//! stream.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fluvial_base::manifest::RelativePath;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::backend::local::{blocking, file_of_upload};
+use crate::flow::Flow;
+use crate::records::journal::{Done, Journal};
+
+/// Queue capacity. Each stream and in-flight small file waits on at most one record (256 streams × 8).
+const QUEUE: usize = 2048;
+/// How long a file's record waits for other records to share its commit. A commit costs as much processor time as
+/// copying several small files.
+const LINGER: Duration = Duration::from_millis(20);
+
+type Waiting = (Vec<Done>, oneshot::Sender<()>);
+
+/// Sends records to the loop that commits them to the journal.
+#[derive(Clone)]
+pub(crate) struct Recorder {
+    sender: mpsc::Sender<Waiting>,
+}
+
+impl Recorder {
+    /// Returns once `done` is durable. If the commit loop has failed, this call never succeeds, and the loop's error
+    /// ends the copy.
+    pub(crate) async fn record(&self, done: Done) -> Result<(), TransferError> {
+        self.record_all(vec![done]).await
+    }
+
+    pub(crate) async fn record_all(&self, done: Vec<Done>) -> Result<(), TransferError> {
+        let (sender, receiver) = oneshot::channel();
+        let ended = TransferError::Cancelled { op: "record progress" };
+        if self.sender.send((done, sender)).await.is_err() {
+            return Err(ended);
+        }
+        receiver.await.map_err(|_| ended)
+    }
+}
+
+/// Returns a recorder and its commit loop, which must be polled alongside the recorder's users. The loop ends when all
+/// recorders are dropped. `target` is `None` for a job that writes nothing.
+pub(crate) fn recorder(
+    job: String,
+    operation: String,
+    journal: Journal,
+    target: Option<Arc<dyn StorageBackend>>,
+    flow: Arc<Flow>,
+) -> (Recorder, impl Future<Output = Result<(), TransferError>>) {
+    let (sender, mut receiver) = mpsc::channel::<Waiting>(QUEUE);
+    let run = async move {
+        let mut batch = Vec::new();
+        while receiver.recv_many(&mut batch, QUEUE).await > 0 {
+            let deadline = Instant::now() + LINGER;
+            // Parts are committed at once, because a part blocks its stream while it waits.
+            let is_part = |(done, _): &Waiting| matches!(done[..], [Done::Part(_)]);
+            // Batches of local files finish so quickly that few are ever in flight, although many more follow. Wait for
+            // a minimum number of them.
+            let fewest = if batch.iter().any(|(done, _)| done.len() > 1) { flow.open_files() / 2 } else { 0 };
+            while batch.len() < flow.files_per_commit().max(fewest) && !batch.iter().any(is_part) {
+                let Ok(1..) = timeout_at(deadline, receiver.recv_many(&mut batch, QUEUE)).await else { break };
+            }
+            let (done, waiting): (Vec<_>, Vec<_>) = std::mem::take(&mut batch).into_iter().unzip();
+            let done: Vec<_> = done.into_iter().flatten().collect();
+            if let Some(target) = &target {
+                let files = written_files(&done, &**target, (&journal, &job))?;
+                if !files.is_empty() {
+                    target.sync(&files).await?;
+                }
+            }
+            let (journal, job) = (journal.clone(), job.clone());
+            let operation = operation.clone();
+            blocking(move || journal.record_for(&job, &operation, &done)).await?;
+            for waiting in waiting {
+                // The receiver is gone if its stream was aborted.
+                let _ = waiting.send(());
+            }
+        }
+        Ok(())
+    };
+    (Recorder { sender }, run)
+}
+
+/// The files that must be synced before `done` is recorded. Parts that went to a server are durable already.
+fn written_files(
+    done: &[Done],
+    target: &dyn StorageBackend,
+    (journal, job): (&Journal, &str),
+) -> Result<Vec<RelativePath>, TransferError> {
+    let (mut files, mut unfinished) = (Vec::new(), BTreeSet::new());
+    for done in done {
+        match done {
+            Done::File(file) | Done::Handled(file, _) => files.push(file.path.clone()),
+            Done::Part(part) if target.capabilities().is_local => drop(unfinished.insert(&part.path)),
+            Done::Part(_) => {}
+        }
+    }
+    for path in unfinished {
+        files.extend(journal.upload(job, path)?.map(|upload| file_of_upload(path, &upload.upload)));
+    }
+    Ok(files)
+}

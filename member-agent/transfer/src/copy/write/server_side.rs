@@ -1,0 +1,237 @@
+//! Implements [`CopyJob::server_side`](crate::copy::CopyJob::server_side): the store itself copies those files of a mirror
+//! whose copies it can verify.
+//!
+//! If source and target are in one store, a transfer through the agent downloads and uploads every byte only to compute
+//! its digest. A server-side copy avoids that, but the file gets no digest unless the manifest or the journal has one
+//! already. Manifests and kept versions then know the file only by its path, size and time.
+//!
+//! [`Shared::copy_in_store`] takes these steps for each file:
+//!
+//! 1. It asks the store for the listed version of the source's object, and for a checksum that can prove a copy.
+//!    `backend/objects/proven.rs` explains the proof.
+//! 2. It decides whether the file can be recorded without being read ([`can_record`]), and whether the kept versions
+//!    have another object with the same path, size and time.
+//! 3. It sets aside the file that the copy will replace, if a kept version needs that.
+//! 4. If the copy may use a multipart upload, it records a placeholder in the journal, so that a run after a crash
+//!    aborts the upload.
+//! 5. It has the store copy the object, and records the file as done once the checksums match.
+//!
+//! Invariant: a file without a digest never has the path, size and time of a file with another checksum that the mirror
+//! has or has set aside. Nothing would tell the two apart, so such a file is transferred through the agent.
+//!
+//! The copy is only a shortcut. If step 1 or 2 rules it out, or the store refuses it or does not prove it, the file is
+//! transferred through the agent. An unproven copy may have replaced the target's file by then, so that file is not
+//! reused. A job that reads everything again makes no such copies, and a file with an unfinished upload resumes it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use fluvial_base::causes::chain;
+use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::transfer::Changes;
+
+use super::reuse::Candidates;
+use crate::TransferError;
+use crate::backend::objects::Objects;
+use crate::backend::uploads::UNRECORDED_COPY;
+use crate::backend::{Detail, Reader, Tag, is_md5_tag};
+use crate::copy::state::shared::{FileError, Shared};
+use crate::flow::{Load, Step};
+use crate::hashing::digest::has_contents;
+use crate::kept::{KeptVersion, Method};
+use crate::records::journal::DoneFile;
+use crate::records::listing::{Listed, tag_in};
+
+/// Whether a server-side copy brought new contents into the mirror.
+pub(crate) enum Copied {
+    New,
+    /// The mirror already had these contents, at this path or at an old one.
+    Known,
+}
+
+/// Whether the object `found` can be recorded without being read. `listed` is its entry in a manifest, if the pass
+/// copies a given version. `replaced` is the mirror's entry for the path, unless that is known to have the same contents.
+fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, replaced: Option<&Entry>) -> bool {
+    let is_as_listed = listed.is_none_or(|entry| entry.without_digest() == Entry::File(found));
+    let looks_unchanged =
+        matches!(replaced, Some(Entry::File(old)) if old.size == found.size && old.mtime_ns == found.mtime_ns);
+    is_as_listed && (digest.is_some() || !looks_unchanged)
+}
+
+impl Shared {
+    /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
+    /// plans can call it.
+    pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
+        if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
+            return None;
+        }
+        let source = &*self.sources.get(row.mount)?.backend;
+        let target = Objects::behind(&*self.target)?;
+        let source = KeptVersion::behind(source).map_or(source, KeptVersion::copy);
+        (matches!(row.entry, Entry::File(_)) && target.proves_copies_from(Objects::behind(source)?)).then_some(target)
+    }
+
+    /// The backend, path and tag of the object that has a row's contents.
+    async fn place_of(&self, row: &Listed) -> Result<(Arc<dyn Reader>, RelativePath, Tag), TransferError> {
+        let (backend, path) = self.source(row);
+        match KeptVersion::behind(&**backend) {
+            Some(version) => version.locate(&path).await.map(|(backend, found)| (backend, found.path, found.tag)),
+            None => Ok((backend.clone(), path, row.tag.clone())),
+        }
+    }
+
+    /// Copies a file server-side. Returns `None` if the file must be transferred through the agent instead.
+    pub(crate) async fn copy_in_store(
+        &self,
+        row: &Listed,
+        candidates: &Candidates,
+    ) -> Result<Option<Copied>, FileError> {
+        let Some(target) = self.proving_store(row) else { return Ok(None) };
+        // A transfer that has begun is resumed.
+        if self.journal.upload(&self.job.id, &row.path)?.is_some() {
+            return Ok(None);
+        }
+        let find = async {
+            let (backend, path, tag) = self.place_of(row).await?;
+            let Some(bucket) = Objects::behind(&*backend) else { return Ok(None) };
+            Ok(bucket.provable(&path, &tag).await?.map(|source| (backend.clone(), tag, source)))
+        };
+        let found = self.flow.request(Step::Source, find).await.map_err(|error| self.source_error(error))?;
+        let Some((backend, tag, source)) = found else { return Ok(None) };
+        let Some(from) = Objects::behind(&*backend) else { return Ok(None) };
+        let Some(file) = self.file_to_copy(row, source.file(), candidates) else { return Ok(None) };
+        if let Some(keeper) = self.keeper.as_ref().filter(|_| file.digest.is_none())
+            && keeper.has_other_object(&row.path, file, &tag).await?
+        {
+            return Ok(None);
+        }
+
+        self.set_aside(&row.path, file.digest, Method::Link).await?;
+        let may_use_parts = file.size > self.target.part_limits().smallest;
+        if may_use_parts {
+            self.announce(&row.path, UNRECORDED_COPY)?;
+        }
+        let copied = self.flow.request(Step::Target, target.copy_proven((from, &source), &row.path, &file)).await?;
+        let Some(target_tag) = copied else {
+            // The failed copy may have replaced the target's file, so the file must be written whatever the target held
+            // before.
+            let _ = candidates.there_digest.set(None);
+            return Ok(self.journal.forget_upload(&self.job.id, &row.path).map(|()| None)?);
+        };
+        self.meter.copied(file.size);
+        self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
+        self.report_dropped(row, &source.attributes).await?;
+        let work = Changes { server_side: file.size, ..self.work_of_writing(row)? };
+        self.done_by(work, row, Entry::File(file), target_tag).await?;
+        Ok(Some(self.count_copied(row, (&file, &tag), candidates)?))
+    }
+
+    /// The metadata to record for a row whose source object is `found`. `None` if the file must be read, because only a
+    /// digest could tell its versions apart.
+    fn file_to_copy(&self, row: &Listed, found: File, candidates: &Candidates) -> Option<File> {
+        let listed = (self.detail(row) == Detail::Full).then_some(&row.entry);
+        let mut records = candidates.recorded.iter().chain(&candidates.old_name);
+        let digest =
+            row.entry.digest().or_else(|| records.find(|done| self.has_same_contents(row, None, done))?.entry.digest());
+        let replaced = candidates.recorded.as_ref().filter(|done| {
+            // A record without a tag came from a manifest, so the target's own checksum is compared instead.
+            let is_equal = self.has_same_contents(row, digest, done)
+                || candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there));
+            !is_equal
+        });
+        can_record(found, digest, listed, replaced.map(|done| &done.entry)).then_some(File { digest, ..found })
+    }
+
+    /// Whether a journal record, of this path or of another, describes the same contents as a row.
+    fn has_same_contents(&self, row: &Listed, digest: Option<Digest>, done: &DoneFile) -> bool {
+        let names_contents = done.path == row.path || self.source(row).0.tag_identifies_contents(&row.tag);
+        (digest.is_some() && digest == done.entry.digest())
+            || (names_contents && !row.tag.0.is_empty() && tag_in(&done.source_tag) == row.tag.0)
+    }
+
+    /// Counts a finished server-side copy. `tag` is the tag of the source object.
+    fn count_copied(
+        &self,
+        row: &Listed,
+        (file, tag): (&File, &Tag),
+        candidates: &Candidates,
+    ) -> Result<Copied, TransferError> {
+        let has_etag = |other: &Tag| is_md5_tag(tag) && other == tag;
+        let is_old_name =
+            |done: &&DoneFile| self.has_same_contents(row, file.digest, done) || has_etag(&done.target_tag);
+        if let Some(old) = candidates.old_name.as_ref().filter(is_old_name) {
+            self.steps.mark_renamed(&old.path)?;
+            // A table needs the old name until its commits have changed.
+            if self.tables.around(&old.path).next().is_none() {
+                self.steps.confirm_rename(&old.path)?;
+            }
+            self.tally().renamed += 1;
+            return Ok(Copied::Known);
+        }
+        let is_intact = |done: &DoneFile| candidates.there.as_ref().is_some_and(|there| there.tag == done.target_tag);
+        if candidates.there.as_ref().is_some_and(|there| has_etag(&there.tag))
+            && !candidates.recorded.as_ref().is_some_and(is_intact)
+        {
+            self.tally().compared += 1;
+            return Ok(Copied::Known);
+        }
+        self.tally().server_side += file.size;
+        Ok(Copied::New)
+    }
+
+    /// For a check: whether the target has the given file, for which the version's manifest has no digest.
+    pub(crate) async fn has_undigested(
+        &self,
+        row: &Listed,
+        file: &File,
+        candidates: &Candidates,
+    ) -> Result<bool, FileError> {
+        let Some(there) = candidates.there.as_ref().filter(|there| there.size() == file.size) else { return Ok(false) };
+        if let Some(done) = candidates.in_previous.as_ref().filter(|done| done.entry == row.entry)
+            && let Some(bucket) = Objects::behind(&*self.target)
+            && bucket.has_other_md5(&row.path, &there.tag, &done.target_tag).await?
+        {
+            return Ok(false);
+        }
+        let _slot = self.flow.admit(Load::File, file.size.min(self.job.part_size)).await?;
+        match self.read_there(&row.path, || has_contents(&*self.target, &row.path, &there.tag, file)).await {
+            Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(false),
+            Err(error) => match error.unreadable_file() {
+                Some(reason) if self.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
+                Some(_) => Ok(false),
+                None => Err(error.into()),
+            },
+            Ok(is_intact) => Ok(is_intact),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Digest, Entry, File, can_record};
+
+    #[test]
+    fn a_file_is_read_if_only_a_digest_could_tell_its_versions_apart() {
+        let found = File { size: 3, mtime_ns: 5, mode: 0o644, digest: None };
+        let known = Some(Digest::of(b"new"));
+        let same = &Entry::File(found);
+        let digested = &Entry::File(File { digest: known, ..found });
+        let shorter = &Entry::File(File { size: 2, ..found });
+        let older = &Entry::File(File { mtime_ns: 4, ..found });
+        let private = &Entry::File(File { mode: 0o600, ..found });
+        for (what, digest, listed, replaced, expected) in [
+            ("a new file", None, None, None, true),
+            ("it replaces a file of another size", None, None, Some(shorter), true),
+            ("it replaces a file of another time", None, None, Some(older), true),
+            ("it replaces a file of the same size and time", None, None, Some(same), false),
+            ("the same, with another mode", None, None, Some(private), false),
+            ("the same, and its digest is known", known, None, Some(same), true),
+            ("it is the file of the manifest", None, Some(same), None, true),
+            ("the same, and the manifest has its digest", known, Some(digested), None, true),
+            ("the manifest has another time", None, Some(older), None, false),
+            ("the same, although its digest is known", known, Some(older), None, false),
+        ] {
+            assert_eq!(can_record(found, digest, listed, replaced), expected, "{what}");
+        }
+    }
+}

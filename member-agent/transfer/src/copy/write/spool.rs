@@ -1,0 +1,159 @@
+//! Saves data on disk that has been read from a server and is waiting for the target, so that a restarted agent need
+//! not download it again.
+//!
+//! A spool file is named after the version and range that it holds, and ends with a digest of its data. It is not
+//! synced, so the digest detects damage from a power failure. If the disk is full, the data is simply downloaded again.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
+
+use crate::Journal;
+use crate::backend::local::blocking;
+use crate::records::listing::Listed;
+
+/// Data is spooled only after the target has accepted nothing for this long, so a target that is merely slow causes no
+/// disk traffic.
+const STALL: Duration = Duration::from_secs(3);
+
+/// The spool of one job. It holds about as much as the job's memory.
+pub(crate) struct Spool {
+    directory: PathBuf,
+    is_used: bool,
+    has_leftovers: bool,
+    /// When the target last took a range.
+    last_delivery: Mutex<Instant>,
+}
+
+impl Spool {
+    /// `is_used` is false for sources that cost nothing to read again.
+    pub(crate) fn open(journal: &Journal, job: &str, is_used: bool) -> Self {
+        let directory = directory(journal, job);
+        Self { has_leftovers: is_used && directory.exists(), directory, is_used, last_delivery: Instant::now().into() }
+    }
+
+    /// The spool file of a range; `None` if the spool is not used or the row has no version tag.
+    fn file(&self, row: &Listed, offset: u64, length: u64) -> Option<PathBuf> {
+        let name = || blake3::hash(format!("{}\0{}\0{offset}\0{length}", row.path, row.tag.0).as_bytes()).to_hex();
+        (self.is_used && !row.tag.0.is_empty()).then(|| self.directory.join(name().as_str()))
+    }
+
+    /// The file of a range that an earlier run has left.
+    pub(crate) fn leftover(&self, row: &Listed, offset: u64, length: u64) -> Option<PathBuf> {
+        self.has_leftovers.then(|| self.file(row, offset, length))?.filter(|file| file.exists())
+    }
+
+    /// The data that an earlier run spooled for a range, if it is intact.
+    pub(crate) async fn read(&self, row: &Listed, offset: u64, length: u64) -> Option<Bytes> {
+        let file = self.leftover(row, offset, length)?;
+        let read = move || {
+            let mut data = Bytes::from(fs::read(file).ok()?);
+            let digest = data.split_off(data.len().checked_sub(blake3::OUT_LEN)?);
+            (blake3::hash(&data) == digest[..]).then_some(data)
+        };
+        blocking(move || Ok(read())).await.ok()?
+    }
+
+    /// Returns when the target has taken nothing for a while.
+    async fn stalled(&self) {
+        let mut since = Instant::now();
+        loop {
+            sleep_until(since + STALL).await;
+            let last = *self.last_delivery.lock().unwrap_or_else(PoisonError::into_inner);
+            if last <= since {
+                return;
+            }
+            since = last;
+        }
+    }
+
+    /// Runs the delivery of a range. If the target stalls meanwhile, the range is spooled until it is delivered.
+    pub(crate) async fn during<T, E>(
+        &self,
+        (row, offset, data): (&Listed, u64, &Bytes),
+        delivery: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        if !self.is_used {
+            return delivery.await;
+        }
+        let (mut delivery, file) = (pin!(delivery), || self.file(row, offset, data.len() as u64));
+        let spool = async || {
+            let (Some(file), data) = (file(), data.clone()) else { return };
+            if let Ok(Err(error)) = blocking(move || Ok(write(&file, &data))).await {
+                tracing::debug!(%error, "cannot spool data that waits for the target");
+            }
+        };
+        let (delivered, is_spooled) = tokio::select! {
+            biased;
+            delivered = &mut delivery => (delivered, false),
+            () = self.stalled() => (tokio::join!(delivery, spool()).0, true),
+        };
+        if delivered.is_ok() {
+            *self.last_delivery.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            if (is_spooled || self.has_leftovers)
+                && let Some(file) = file()
+            {
+                let _ = blocking(move || Ok(fs::remove_file(file))).await;
+            }
+        }
+        delivered
+    }
+}
+
+/// All spools are in one directory beside the journal, which the agent keeps from users.
+fn directory(journal: &Journal, job: &str) -> PathBuf {
+    journal.file().with_file_name("spool").join(&blake3::hash(job.as_bytes()).to_hex()[..16])
+}
+
+fn write(file: &Path, data: &[u8]) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(file.parent().unwrap_or(file))?;
+    // Do not overwrite a complete file that an earlier run left, because it must stay intact until it is delivered.
+    if fs::metadata(file).is_ok_and(|old| old.len() == (data.len() + blake3::OUT_LEN) as u64) {
+        return Ok(());
+    }
+    let mut out = fs::File::create(file)?;
+    out.write_all(data)?;
+    out.write_all(blake3::hash(data).as_bytes())
+}
+
+/// Drops what a job has spooled.
+pub fn clear_spool(journal: &Journal, job: &str) {
+    // The error is ignored, because most jobs have no spool directory.
+    let _ = fs::remove_dir_all(directory(journal, job));
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::manifest::{Entry, RelativePath};
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::backend::Tag;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_target_causes_no_spooling_and_a_stalled_one_does() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = Spool::open(&Journal::open(folder.path().join("journal")).unwrap(), "job", true);
+        let row =
+            Listed { path: RelativePath::parse("a").unwrap(), entry: Entry::DIRECTORY, tag: Tag("1".into()), mount: 0 };
+        let data = Bytes::from("data");
+        let deliver = async |seconds: u64, result: Result<(), ()>| {
+            let delivery = async {
+                sleep(Duration::from_secs(seconds)).await;
+                result
+            };
+            spool.during((&row, seconds, &data), delivery).await
+        };
+        futures::future::join_all((1..20).map(|part| deliver(2 * part, Ok(())))).await;
+        assert!(!spool.directory.exists());
+        deliver(10, Err(())).await.unwrap_err();
+        assert_eq!(fs::read_dir(&spool.directory).unwrap().count(), 1);
+    }
+}
