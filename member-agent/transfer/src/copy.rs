@@ -1,6 +1,6 @@
 //! A complete, verified, resumable copy of a dataset's tree.
 //!
-//! A [`pass`] lists the source once and the target, [`plan`]s the difference, applies it, and checks the target against the
+//! A [pass](pipeline) lists the source once and the target, [`plan`]s the difference, applies it, and checks the target against the
 //! journal. What reaches the source after the listing belongs to the next pass. New copies, mirrors and checks differ only
 //! in their [`Mode`]. The first pass over a large bucket copies most files beforehand, [`while_listing`] them.
 //!
@@ -19,7 +19,7 @@ mod discard;
 mod job;
 mod list;
 mod nodes;
-mod pass;
+mod pipeline;
 mod plan;
 mod progress;
 mod prove;
@@ -107,7 +107,7 @@ async fn run(
         let nothing_there = job.mode == Mode::Create && kept.is_none();
         job.id = kept.unwrap_or(job.id);
         let _listings = listings::RemovedOnDrop { journal: ctx.journal.clone(), job: job.id.clone() };
-        return pass::run(job, ctx, sources, target, buffered, nothing_there).await;
+        return pipeline::run(job, ctx, sources, target, buffered, nothing_there).await;
     }
     if job.mode == Mode::Check {
         // One operation may check several copies. The journal entry therefore names the server too, so that a repair
@@ -120,7 +120,7 @@ async fn run(
     }
     if job.mode.is_in_place() {
         target.wait_for_pending_calls().await?;
-        return pass::run(job, ctx, sources, target, buffered, false).await;
+        return pipeline::run(job, ctx, sources, target, buffered, false).await;
     }
     // This call also waits for writes that an abandoned run in this process has left unfinished.
     let state = target.target_state().await?;
@@ -151,5 +151,5 @@ async fn run(
         Resume::Reopen => ctx.journal.set_stage(&job.id, &Stage::Copying)?,
         Resume::Continue => {}
     }
-    pass::run(job, ctx, sources, target, buffered, state == TargetState::Absent).await
+    pipeline::run(job, ctx, sources, target, buffered, state == TargetState::Absent).await
 }

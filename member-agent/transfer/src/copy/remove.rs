@@ -11,7 +11,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::TransferError;
 use crate::copy::plan::foreign_in_tables::REMOVED;
 use crate::copy::plan::unlisted;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::{Owner, PlannedRemoval};
 use crate::copy::state::tables::for_rows_below;
 use crate::copy::state::verbatim;
@@ -24,72 +24,72 @@ use crate::records::table_formats::{HUDI, Role, hudi_request};
 pub(super) const EDITED: &str = "it left the source, but somebody has changed it at the target, so it stays";
 
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
-pub(super) async fn remove(shared: &Arc<Shared>, permit: &Permit, early: bool) -> Result<(), TransferError> {
-    if !shared.tables.is_empty() {
-        Box::pin(remove_commits(shared, permit, if early { Which::Early } else { Which::Late })).await?;
+pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Result<(), TransferError> {
+    if !pass.tables.is_empty() {
+        Box::pin(remove_commits(pass, permit, if early { Which::Early } else { Which::Late })).await?;
     }
     // These go first, so that the directories around them become empty.
-    Box::pin(unlisted::remove(shared, early)).await?;
+    Box::pin(unlisted::remove(pass, early)).await?;
     let mut before = None;
     loop {
-        let page = shared.steps.removals(early, before.as_ref())?;
+        let page = pass.steps.removals(early, before.as_ref())?;
         let Some(last) = page.last() else { return Ok(()) };
         before = Some(last.path.clone());
         let (mut files, mut directories) = (Vec::new(), Vec::new());
         for PlannedRemoval { path, is_renamed } in page {
-            let Some(there) = shared.at_target.get(&path)? else { continue };
+            let Some(there) = pass.at_target.get(&path)? else { continue };
             if there.entry.is_directory() {
                 directories.push(there)
             } else {
-                files.push(remove_one(shared, there, is_renamed))
+                files.push(remove_one(pass, there, is_renamed))
             }
         }
-        let removed_before = shared.tally().removed;
-        let mut gone: Vec<_> = stream::iter(files).buffer_unordered(shared.job.streams).try_collect().await?;
-        let work = Changes { removed: shared.tally().removed - removed_before, ..Changes::default() };
-        shared.journal.add_work(&shared.job.id, &shared.job.operation, &work)?;
+        let removed_before = pass.tally().removed;
+        let mut gone: Vec<_> = stream::iter(files).buffer_unordered(pass.job.streams).try_collect().await?;
+        let work = Changes { removed: pass.tally().removed - removed_before, ..Changes::default() };
+        pass.journal.add_work(&pass.job.id, &pass.job.operation, &work)?;
         for there in directories {
-            gone.push(remove_one(shared, there, false).await?);
+            gone.push(remove_one(pass, there, false).await?);
         }
-        forget(shared, gone.into_iter().flatten().collect()).await?;
+        forget(pass, gone.into_iter().flatten().collect()).await?;
     }
 }
 
-async fn forget(shared: &Arc<Shared>, gone: Vec<RelativePath>) -> Result<(), TransferError> {
+async fn forget(pass: &Arc<Pass>, gone: Vec<RelativePath>) -> Result<(), TransferError> {
     // Sync before forgetting the files. Otherwise a power failure could bring back a file that the journal no longer
     // knows as Fluvial's.
-    shared.target.sync(&[]).await?;
-    let forget = move |shared: &Shared| {
-        let keys = verbatim::unshadowed(shared, &gone)?;
-        shared.journal.forget_files(&shared.job.id, &[gone, keys].concat())
+    pass.target.sync(&[]).await?;
+    let forget = move |pass: &Pass| {
+        let keys = verbatim::unshadowed(pass, &gone)?;
+        pass.journal.forget_files(&pass.job.id, &[gone, keys].concat())
     };
-    shared.blocking(forget).await
+    pass.blocking(forget).await
 }
 
 /// Calls `each` with the files of the `early` removals, or of the others.
 pub(super) fn for_files(
-    shared: &Shared,
+    pass: &Pass,
     early: bool,
     mut each: impl FnMut(Listed) -> Result<(), TransferError>,
 ) -> Result<(), TransferError> {
-    let mut page = shared.steps.removals(early, None)?;
+    let mut page = pass.steps.removals(early, None)?;
     while let Some(last) = page.last() {
         for PlannedRemoval { path, .. } in &page {
-            shared.at_target.get(path)?.filter(|there| !there.entry.is_directory()).map_or(Ok(()), &mut each)?;
+            pass.at_target.get(path)?.filter(|there| !there.entry.is_directory()).map_or(Ok(()), &mut each)?;
         }
-        page = shared.steps.removals(early, Some(&last.path))?;
+        page = pass.steps.removals(early, Some(&last.path))?;
     }
     Ok(())
 }
 
 /// Moves the removal of files before the writes, except for files that a table's commit may name.
-pub(super) fn advance(shared: &Shared) -> Result<(), TransferError> {
-    shared.steps.remove_files_early()?;
-    if shared.tables.is_empty() {
+pub(super) fn advance(pass: &Pass) -> Result<(), TransferError> {
+    pass.steps.remove_files_early()?;
+    if pass.tables.is_empty() {
         return Ok(());
     }
-    for_files(shared, true, |there| {
-        shared.tables.versioned_around(&there.path).map_or(Ok(()), |_| shared.steps.remove_late(&there.path))
+    for_files(pass, true, |there| {
+        pass.tables.versioned_around(&there.path).map_or(Ok(()), |_| pass.steps.remove_late(&there.path))
     })
 }
 
@@ -103,11 +103,11 @@ pub(super) enum Which {
 }
 
 /// Orders the commit files among some removals into groups that are removed one after the other.
-fn commit_waves(shared: &Shared, which: Which) -> Result<Waves, TransferError> {
+fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
     let (mut commits, mut begun) = (Vec::new(), Vec::new());
-    for_files(shared, which == Which::Early, |there| {
-        match shared.tables.commit(&there) {
-            _ if which == Which::Foreign && shared.steps.owner(&there.path)? != Owner::Other => {}
+    for_files(pass, which == Which::Early, |there| {
+        match pass.tables.commit(&there) {
+            _ if which == Which::Foreign && pass.steps.owner(&there.path)? != Owner::Other => {}
             Some(commit) => commits.push((there.path, commit)),
             None if [".requested", ".inflight"].iter().any(|end| there.path.as_str().ends_with(end)) => {
                 begun.push(there.path);
@@ -120,8 +120,8 @@ fn commit_waves(shared: &Shared, which: Which) -> Result<Waves, TransferError> {
     for (path, commit) in commits.iter().filter(|(_, commit)| matches!(commit.role, Role::Log(_))) {
         if !newest.contains_key(&commit.table) {
             let mut version = None;
-            for_rows_below(&shared.listing, path.parent().as_slice(), |row| {
-                let kept = shared.tables.commit(&row).filter(|it| it.table == commit.table);
+            for_rows_below(&pass.listing, path.parent().as_slice(), |row| {
+                let kept = pass.tables.commit(&row).filter(|it| it.table == commit.table);
                 version = version.max(kept.and_then(|it| it.role.version()));
                 Ok(())
             })?;
@@ -138,20 +138,20 @@ fn commit_waves(shared: &Shared, which: Which) -> Result<Waves, TransferError> {
 }
 
 /// Removes the commit files among the planned removals. If a table keeps one of them, it keeps all its other files too.
-pub(super) async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, which: Which) -> Result<(), TransferError> {
+pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Which) -> Result<(), TransferError> {
     let (mut kept, early) = (HashSet::new(), which == Which::Early);
-    for wave in shared.blocking(move |shared| commit_waves(shared, which)).await? {
+    for wave in pass.blocking(move |pass| commit_waves(pass, which)).await? {
         for page in wave.chunks(PAGE) {
             let mut files = Vec::new();
             for path in page {
-                if !shared.tables.around(path).any(|table| kept.contains(table)) {
-                    files.extend(shared.at_target.get(path)?);
+                if !pass.tables.around(path).any(|table| kept.contains(table)) {
+                    files.extend(pass.at_target.get(path)?);
                 }
             }
-            withdraw(shared, permit, &files).await?;
+            withdraw(pass, permit, &files).await?;
             for there in files {
-                if shared.listing.reported(&there.path)? == Some(FileReason::Refused) {
-                    kept.extend(shared.tables.around(&there.path).next().cloned());
+                if pass.listing.reported(&there.path)? == Some(FileReason::Refused) {
+                    kept.extend(pass.tables.around(&there.path).next().cloned());
                 }
             }
         }
@@ -159,34 +159,34 @@ pub(super) async fn remove_commits(shared: &Arc<Shared>, permit: &Permit, which:
     if kept.is_empty() {
         return Ok(());
     }
-    let hold_back = move |shared: &Shared| {
-        for_files(shared, early, |there| {
-            if shared.tables.around(&there.path).any(|table| kept.contains(table)) {
-                shared.steps.keep(&there.path)?;
-                shared.tally().held_back += 1;
+    let hold_back = move |pass: &Pass| {
+        for_files(pass, early, |there| {
+            if pass.tables.around(&there.path).any(|table| kept.contains(table)) {
+                pass.steps.keep(&there.path)?;
+                pass.tally().held_back += 1;
             }
             Ok(())
         })
     };
-    shared.blocking(hold_back).await
+    pass.blocking(hold_back).await
 }
 
 /// Removes files earlier than planned. They also leave the target's listing, so that later steps do not expect them.
-pub(super) async fn withdraw(shared: &Arc<Shared>, _: &Permit, files: &[Listed]) -> Result<(), TransferError> {
+pub(super) async fn withdraw(pass: &Arc<Pass>, _: &Permit, files: &[Listed]) -> Result<(), TransferError> {
     let mut removals = Vec::new();
     for there in files {
-        removals.push(remove_one(shared, there.clone(), !shared.steps.loses(&there.path)?));
+        removals.push(remove_one(pass, there.clone(), !pass.steps.loses(&there.path)?));
     }
-    let gone: Vec<_> = stream::iter(removals).buffer_unordered(shared.job.streams).try_collect().await?;
+    let gone: Vec<_> = stream::iter(removals).buffer_unordered(pass.job.streams).try_collect().await?;
     let gone: Vec<_> = gone.into_iter().flatten().collect();
-    gone.iter().try_for_each(|path| shared.at_target.remove(path))?;
-    forget(shared, gone).await
+    gone.iter().try_for_each(|path| pass.at_target.remove(path))?;
+    forget(pass, gone).await
 }
 
 /// Removes the temporary files of earlier passes before this one writes, since they may be what fills the target. The
 /// uploads that this pass continues stay.
-pub(super) async fn remove_leftovers(shared: &Shared) -> Result<(), TransferError> {
-    let Shared { job, journal, target, .. } = shared;
+pub(super) async fn remove_leftovers(pass: &Pass) -> Result<(), TransferError> {
+    let Pass { job, journal, target, .. } = pass;
     // A sync that removes nothing may share its target with another, whose temporary files look abandoned this early.
     if !job.mode.is_in_place() || job.mode.removes_nothing() || !target.capabilities().has_directories() {
         return Ok(());
@@ -199,55 +199,47 @@ pub(super) async fn remove_leftovers(shared: &Shared) -> Result<(), TransferErro
 }
 
 /// Removes one entry. Returns its path if the journal should forget the entry.
-async fn remove_one(
-    shared: &Arc<Shared>,
-    there: Listed,
-    is_renamed: bool,
-) -> Result<Option<RelativePath>, TransferError> {
+async fn remove_one(pass: &Arc<Pass>, there: Listed, is_renamed: bool) -> Result<Option<RelativePath>, TransferError> {
     let path = there.path.clone();
     if there.entry.is_directory() {
         // A directory stays Fluvial's as long as a file in it is held back.
-        if shared.steps.keeps_below(&path)? {
+        if pass.steps.keeps_below(&path)? {
             return Ok(None);
         }
-        if there.tag.0.is_empty() || verbatim::handles_marker(shared, &path)? {
+        if there.tag.0.is_empty() || verbatim::handles_marker(pass, &path)? {
             return Ok(Some(path));
         }
-    } else if !shared.job.mode.is_exact() && !is_as_written(shared, &there).await? {
-        shared.report(&path, FileReason::Foreign, EDITED)?;
+    } else if !pass.job.mode.is_exact() && !is_as_written(pass, &there).await? {
+        pass.report(&path, FileReason::Foreign, EDITED)?;
         return Ok(Some(path));
     }
     let removal = async {
-        shared.set_aside(&path, None, Method::Link).await?;
-        if there.entry.is_directory() {
-            shared.target.remove(&path).await
-        } else {
-            shared.target.remove_file(&path).await
-        }
+        pass.set_aside(&path, None, Method::Link).await?;
+        if there.entry.is_directory() { pass.target.remove(&path).await } else { pass.target.remove_file(&path).await }
     };
     if let Err(error) = removal.await {
-        shared.steps.keep(&path)?;
-        return shared.report_refusal(&path, error).await.map(|()| None);
+        pass.steps.keep(&path)?;
+        return pass.report_refusal(&path, error).await.map(|()| None);
     }
     if there.entry.is_directory() || is_renamed {
         return Ok(Some(path));
     }
-    if shared.steps.owner(&path)? == Owner::Other {
-        shared.tally().removed_foreign += 1;
+    if pass.steps.owner(&path)? == Owner::Other {
+        pass.tally().removed_foreign += 1;
         // An entry of the source may take this path, and then the row that it has or gets says more.
-        if shared.listing.reported(&path)?.is_none() {
-            shared.report(&path, FileReason::Removed, REMOVED)?;
+        if pass.listing.reported(&path)?.is_none() {
+            pass.report(&path, FileReason::Removed, REMOVED)?;
         }
     } else {
-        shared.tally().removed += 1;
-        shared.name_change(&path, FileReason::Removed, "")?;
+        pass.tally().removed += 1;
+        pass.name_change(&path, FileReason::Removed, "")?;
     }
     Ok(Some(path))
 }
 
 /// Whether a file at the target still has the contents that the journal records.
-pub(super) async fn is_as_written(shared: &Arc<Shared>, there: &Listed) -> Result<bool, TransferError> {
-    let Shared { job, journal, target, .. } = &**shared;
+pub(super) async fn is_as_written(pass: &Arc<Pass>, there: &Listed) -> Result<bool, TransferError> {
+    let Pass { job, journal, target, .. } = &**pass;
     let done = journal.done_file(&job.id, &there.path)?;
     let Some(done) = done.filter(|done| job.mode.is_in_place() && done.target_tag != there.tag) else {
         return Ok(true);
@@ -257,7 +249,7 @@ pub(super) async fn is_as_written(shared: &Arc<Shared>, there: &Listed) -> Resul
     }
     let compared = match (&done.entry, &there.entry) {
         (Entry::File(file), Entry::File(found)) if file.size == found.size => {
-            shared.digest_at(target, &there.path, &there.tag, file.size).await.map(|digest| digest == file.digest)
+            pass.digest_at(target, &there.path, &there.tag, file.size).await.map(|digest| digest == file.digest)
         }
         (Entry::Symlink { .. }, _) => target.stat(&there.path).await.map(|found| found.entry == done.entry),
         _ => Ok(false),

@@ -4,7 +4,7 @@ pub(crate) mod buffered;
 pub(crate) mod failures;
 pub(crate) mod listings;
 pub(crate) mod modes;
-pub(crate) mod shared;
+pub(crate) mod pass;
 pub(crate) mod steps;
 pub(crate) mod tables;
 pub(crate) mod verbatim;

@@ -30,7 +30,7 @@ use crate::backend::objects::Objects;
 use crate::backend::{Detail, StorageBackend, Tag, if_present};
 use crate::copy::list::top_modes::TopModes;
 use crate::copy::state::listings::listing_file;
-use crate::copy::state::shared::{Listings, Run, Shared, settle_all};
+use crate::copy::state::pass::{Listings, Pass, Run, settle_all};
 use crate::copy::state::tables::Tables;
 use crate::copy::write::archived;
 use crate::copy::write::directories;
@@ -116,18 +116,18 @@ pub(super) async fn copy(
 
     let listed = queue.position().listed;
     let mean_size = listed.bytes / listed.files.max(1);
-    let (shared, record) = open(run, mean_size).await?;
+    let (pass, record) = open(run, mean_size).await?;
     let work = Payload::of_totals(mean_size.saturating_mul(ASSUMED_FILES), ASSUMED_FILES);
-    let copier = Copier { shared: &shared, queue: &queue, listed: Notify::new(), is_resumed };
+    let copier = Copier { pass: &pass, queue: &queue, listed: Notify::new(), is_resumed };
     let copied = async {
-        begin(&shared, gate, succession).await?;
-        shared.with_nodes(work, Box::pin(copier.list_and_copy(source))).await
+        begin(&pass, gate, succession).await?;
+        pass.with_nodes(work, Box::pin(copier.list_and_copy(source))).await
     };
-    shared.supervise(record, Box::pin(copied)).await.map_err(|error| archived::with_advice(&shared, error))?;
+    pass.supervise(record, Box::pin(copied)).await.map_err(|error| archived::with_advice(&pass, error))?;
     drop(queue);
     Queue::remove(&file);
-    let tally = *shared.tally();
-    let server_side = shared.meter.server_side.load(Ordering::Relaxed);
+    let tally = *pass.tally();
+    let server_side = pass.meter.server_side.load(Ordering::Relaxed);
     Ok(Some(CopiedEarly {
         work: Changes { added: tally.added, bytes: tally.bytes, server_side, ..Changes::default() },
     }))
@@ -145,7 +145,7 @@ async fn is_empty(target: &dyn StorageBackend) -> Result<bool, TransferError> {
 async fn open(
     run: &Run,
     mean_size: u64,
-) -> Result<(Arc<Shared>, impl Future<Output = Result<(), TransferError>> + use<>), TransferError> {
+) -> Result<(Arc<Pass>, impl Future<Output = Result<(), TransferError>> + use<>), TransferError> {
     let file = |which| listing_file(&run.ctx.journal, &run.job.id, which);
     let flow = run.flow();
     let listings = Listings {
@@ -157,12 +157,12 @@ async fn open(
         top_modes: TopModes::ask_early(&run.job, &run.sources, &*run.target, &flow).await,
     };
     flow.prepare(mean_size);
-    Shared::new(run.clone(), flow, Meter::new(run.ctx.progress.clone(), run.ctx.clock.clone()), listings)
+    Pass::new(run.clone(), flow, Meter::new(run.ctx.progress.clone(), run.ctx.clock.clone()), listings)
 }
 
 /// Makes the checks and records that a pass makes before its first write.
-async fn begin(shared: &Arc<Shared>, gate: &Gate, succession: Option<&mut Succession>) -> Result<(), TransferError> {
-    let Shared { job, journal, target, .. } = &**shared;
+async fn begin(pass: &Arc<Pass>, gate: &Gate, succession: Option<&mut Succession>) -> Result<(), TransferError> {
+    let Pass { job, journal, target, .. } = &**pass;
     if let Some(bucket) = target.as_bucket() {
         bucket.check_storage_class(job.verify == Verify::ReadBack).await?;
     }
@@ -172,7 +172,7 @@ async fn begin(shared: &Arc<Shared>, gate: &Gate, succession: Option<&mut Succes
     }
     journal.start(&job.id, &job.target.redacted(), None)?;
     journal.set_stage(&job.id, &Stage::Updating)?;
-    directories::create_top(shared).await
+    directories::create_top(pass).await
 }
 
 /// Adds the next page to the queue. Returns `false`, and ends the listing, if there is none that can be used.
@@ -192,7 +192,7 @@ async fn list_next(source: &Objects, queue: &Queue) -> Result<bool, TransferErro
 }
 
 struct Copier<'a> {
-    shared: &'a Arc<Shared>,
+    pass: &'a Arc<Pass>,
     queue: &'a Queue,
     /// Signals that the listing has advanced or ended.
     listed: Notify,
@@ -202,12 +202,12 @@ struct Copier<'a> {
 impl Copier<'_> {
     async fn list_and_copy(&self, source: &Objects) -> Result<(), TransferError> {
         let position = self.queue.position();
-        self.shared.meter.start(position.listed);
-        self.shared.meter.reused(position.copied.files, position.copied.bytes);
+        self.pass.meter.start(position.listed);
+        self.pass.meter.reused(position.copied.files, position.copied.bytes);
         let list = async {
             loop {
                 let position = self.queue.position();
-                self.shared.meter.listed(position.listed, position.token.is_none());
+                self.pass.meter.listed(position.listed, position.token.is_none());
                 self.listed.notify_one();
                 if position.token.is_none() {
                     return std::future::pending().await;
@@ -248,13 +248,13 @@ impl Copier<'_> {
             passed = passed.plus(totals_of(&rows));
             let rows = self.prepare(&after, rows).await?;
             started += rows.len() as u64;
-            spawn_copies(self.shared, &mut set, rows).await?;
+            spawn_copies(self.pass, &mut set, rows).await?;
             if number % PAGES_PER_CHECKPOINT == 0 {
                 settle_all(&mut set).await?;
                 let queue = self.queue.clone();
                 blocking(move || queue.drop_pages(number, passed)).await?;
                 // The pass tries each failed file again, so stop here if most files fail.
-                if self.shared.tally().added < started / 2 {
+                if self.pass.tally().added < started / 2 {
                     return Ok(());
                 }
             }
@@ -263,31 +263,30 @@ impl Copier<'_> {
 
     /// Chooses the files of a page that are to be copied now, and makes their directories.
     async fn prepare(&self, after: &str, mut rows: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
-        let shared = self.shared;
-        rows.retain(|row| Commit::at(&row.path).is_none() && shared.target.refuses_name(&row.path).is_none());
+        let pass = self.pass;
+        rows.retain(|row| Commit::at(&row.path).is_none() && pass.target.refuses_name(&row.path).is_none());
         if self.is_resumed {
             let all = totals_of(&rows);
             rows = self.absent(after, rows).await?;
             let left = totals_of(&rows);
-            shared.meter.reused(all.files - left.files, all.bytes - left.bytes);
+            pass.meter.reused(all.files - left.files, all.bytes - left.bytes);
         }
         let paths: Vec<_> = rows.iter().map(|row| row.path.clone()).collect();
-        let folders = shared.blocking(move |shared| {
-            let folders = new_directories(shared, &paths)?;
+        let folders = pass.blocking(move |pass| {
+            let folders = new_directories(pass, &paths)?;
             let all: Vec<_> = folders.iter().map(|row| row.path.clone()).chain(paths).collect();
-            shared.journal.record_intents(&shared.job.id, &all).map(|()| folders)
+            pass.journal.record_intents(&pass.job.id, &all).map(|()| folders)
         });
-        let created = directories::create(shared, folders.await?).await;
-        shared.buffered.before_failing(created.as_ref().err()).await;
+        let created = directories::create(pass, folders.await?).await;
+        pass.buffered.before_failing(created.as_ref().err()).await;
         created.map(|()| rows)
     }
 
     /// The files that the target lacks. Since the interruption, somebody else may have written there too.
     async fn absent(&self, after: &str, rows: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
-        let target = &self.shared.target;
-        let unrecorded = self.shared.blocking(move |shared| {
-            let is_new =
-                |row: Listed| Ok(shared.journal.done_file(&shared.job.id, &row.path)?.is_none().then_some(row));
+        let target = &self.pass.target;
+        let unrecorded = self.pass.blocking(move |pass| {
+            let is_new = |row: Listed| Ok(pass.journal.done_file(&pass.job.id, &row.path)?.is_none().then_some(row));
             rows.into_iter().filter_map(|row| is_new(row).transpose()).collect::<Result<Vec<_>, _>>()
         });
         let mut rows = unrecorded.await?;
@@ -317,14 +316,14 @@ fn totals_of(rows: &[Listed]) -> Totals {
 }
 
 /// The directories that must be made before these files are written, parents first.
-fn new_directories(shared: &Shared, files: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
-    if !shared.target.capabilities().has_directories() {
+fn new_directories(pass: &Pass, files: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
+    if !pass.target.capabilities().has_directories() {
         return Ok(Vec::new());
     }
     let above = files.iter().flat_map(|path| std::iter::successors(path.parent(), RelativePath::parent));
     let mut rows = Vec::new();
     for path in above.filter(|path| !path.is_root()).collect::<BTreeSet<_>>() {
-        if shared.journal.done_file(&shared.job.id, &path)?.is_none() {
+        if pass.journal.done_file(&pass.job.id, &path)?.is_none() {
             // A directory with a tag may have a marker, so the source is asked for its mode.
             rows.push(Listed { path, entry: Entry::DIRECTORY, tag: Tag("unlisted".to_owned()), mount: 0 });
         }

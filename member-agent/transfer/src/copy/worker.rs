@@ -25,7 +25,7 @@ use super::nodes::{
 };
 use crate::backend::{Attributes, Detail, StorageBackend, Tag, Written};
 use crate::copy::state::buffered::STOP_LIMIT;
-use crate::copy::state::shared::{hash, version};
+use crate::copy::state::pass::{hash, version};
 use crate::flow::{End, Flow, Limits, Load, Step};
 use crate::hashing::digest::part_value;
 use crate::records::listing::OpenMount;

@@ -18,7 +18,7 @@ use crate::TransferError;
 use crate::backend::Reader;
 use crate::backend::objects::Objects;
 use crate::backend::objects::locks::{Locks, OldVersion};
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::flow::Step;
 use crate::records::listing::{Listed, OpenMount, Rows, tag_in};
 
@@ -31,9 +31,9 @@ fn bucket(backend: &dyn Reader) -> Result<&Objects, TransferError> {
 }
 
 /// Fails, before anything is written, if the target cannot have the source's locks or the source would hide them.
-pub(crate) async fn check(shared: &Arc<Shared>) -> Result<(), TransferError> {
-    let target = bucket(&*shared.target)?;
-    for (number, mount) in shared.sources.iter().enumerate() {
+pub(crate) async fn check(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    let target = bucket(&*pass.target)?;
+    for (number, mount) in pass.sources.iter().enumerate() {
         let source = bucket(&*mount.backend)?;
         let has_locks = source.has_object_lock().await;
         if has_locks == Some(true) && target.has_object_lock().await == Some(false) {
@@ -42,7 +42,7 @@ pub(crate) async fn check(shared: &Arc<Shared>) -> Result<(), TransferError> {
             return Err(TransferError::BadLocation { uri: target.name().to_owned(), why });
         }
         if has_locks != Some(false)
-            && let Some(row) = shared.blocking(move |shared| first_file(shared, number)).await?
+            && let Some(row) = pass.blocking(move |pass| first_file(pass, number)).await?
         {
             source.require_lock_access(&mount.below(&row.path)).await?;
         }
@@ -51,20 +51,20 @@ pub(crate) async fn check(shared: &Arc<Shared>) -> Result<(), TransferError> {
 }
 
 /// Adds to the report of a dry run what the pass would not keep: storage classes, and locked old versions.
-pub(crate) async fn preview(shared: &Shared) -> Result<(), TransferError> {
-    let target = bucket(&*shared.target)?;
-    for mount in &shared.sources {
+pub(crate) async fn preview(pass: &Pass) -> Result<(), TransferError> {
+    let target = bucket(&*pass.target)?;
+    for mount in &pass.sources {
         for (class, count) in bucket(&*mount.backend)?.listed_classes() {
             if target.keeps_classes() && target.lacks_class(&class).await? {
                 let why = format!(
                     "the target has no storage class {class}, so its default class applies to {count} of the objects"
                 );
                 let row = row_name(&mount.path, &format!("?storageClass={class}"));
-                shared.listing.report(&ReportedFile::new(row, FileReason::MetadataDropped, why))?;
+                pass.listing.report(&ReportedFile::new(row, FileReason::MetadataDropped, why))?;
             }
         }
     }
-    report_old_versions(shared).await
+    report_old_versions(pass).await
 }
 
 /// The name in the report of something below a mount that has no path in the dataset.
@@ -73,25 +73,25 @@ fn row_name(mount: &RelativePath, name: &str) -> String {
 }
 
 /// Reports the locked versions that were overwritten or deleted at the source. They stay there, and only there.
-async fn report_old_versions(shared: &Shared) -> Result<(), TransferError> {
-    for mount in &shared.sources {
+async fn report_old_versions(pass: &Pass) -> Result<(), TransferError> {
+    for mount in &pass.sources {
         let source = bucket(&*mount.backend)?;
         let has_locks = source.has_object_lock().await;
         let mut token = (has_locks != Some(false)).then(String::new);
         while let Some(current) = token.take() {
-            let (versions, next) = match shared.flow.request(Step::Source, source.list_old_versions(&current)).await {
+            let (versions, next) = match pass.flow.request(Step::Source, source.list_old_versions(&current)).await {
                 Ok(page) => page,
                 // The store has neither locks nor versions.
                 Err(TransferError::Server { status: 200 | 400 | 501, .. }) if has_locks.is_none() => break,
                 Err(error) if error.backend_refusing_file().is_some() => {
                     let why = format!("old versions that are locked may stay behind unnoticed: {}", chain(&error));
                     let row = row_name(&mount.path, "?versions");
-                    shared.listing.report(&ReportedFile::new(row, FileReason::MetadataDropped, why))?;
+                    pass.listing.report(&ReportedFile::new(row, FileReason::MetadataDropped, why))?;
                     break;
                 }
                 Err(error) => return Err(error),
             };
-            let checks: Vec<_> = versions.iter().map(|old| report_if_locked(shared, mount, old)).collect();
+            let checks: Vec<_> = versions.iter().map(|old| report_if_locked(pass, mount, old)).collect();
             stream::iter(checks).buffer_unordered(CONCURRENT_OBJECTS).try_collect::<()>().await?;
             token = Some(next).filter(|next| !next.is_empty() && *next != current);
         }
@@ -99,9 +99,9 @@ async fn report_old_versions(shared: &Shared) -> Result<(), TransferError> {
     Ok(())
 }
 
-async fn report_if_locked(shared: &Shared, mount: &OpenMount, old: &OldVersion) -> Result<(), TransferError> {
+async fn report_if_locked(pass: &Pass, mount: &OpenMount, old: &OldVersion) -> Result<(), TransferError> {
     let locks = Box::pin(bucket(&*mount.backend)?.locks_of(old));
-    let why = match shared.flow.request(Step::Source, locks).await {
+    let why = match pass.flow.request(Step::Source, locks).await {
         Ok(locks) => locks.describe(Timestamp::now()).map(|locks| format!("this one has {locks}")),
         // A lifecycle rule has removed it, so it was not locked.
         Err(TransferError::NotFound { .. }) => None,
@@ -112,15 +112,15 @@ async fn report_if_locked(shared: &Shared, mount: &OpenMount, old: &OldVersion) 
     };
     let Some(why) = why else { return Ok(()) };
     let row = row_name(&mount.path, &format!("{}?versionId={}", old.name, old.id));
-    shared.listing.report(&ReportedFile::new(
+    pass.listing.report(&ReportedFile::new(
         row,
         FileReason::Unsupported,
         format!("old versions are not copied, and {why}"),
     ))
 }
 
-fn first_file(shared: &Shared, mount: usize) -> Result<Option<Listed>, TransferError> {
-    let mut rows = Rows::of(&shared.listing);
+fn first_file(pass: &Pass, mount: usize) -> Result<Option<Listed>, TransferError> {
+    let mut rows = Rows::of(&pass.listing);
     while let Some(row) = rows.next()? {
         if row.mount == mount && !row.entry.is_directory() {
             return Ok(Some(row));
@@ -130,52 +130,52 @@ fn first_file(shared: &Shared, mount: usize) -> Result<Option<Listed>, TransferE
 }
 
 /// Returns how many objects got a lock. An object whose locks could not be kept is reported as a failure.
-pub(crate) async fn apply(shared: &Arc<Shared>) -> Result<u64, TransferError> {
-    Box::pin(report_old_versions(shared)).await?;
-    let may_be_locked = bucket(&*shared.target)?.has_object_lock().await != Some(false);
+pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<u64, TransferError> {
+    Box::pin(report_old_versions(pass)).await?;
+    let may_be_locked = bucket(&*pass.target)?.has_object_lock().await != Some(false);
     let mut locked = 0;
     let mut after = None;
     loop {
-        let page = shared.blocking(move |shared| shared.listing.page(after.as_ref())).await?;
+        let page = pass.blocking(move |pass| pass.listing.page(after.as_ref())).await?;
         let Some(last) = page.last() else { return Ok(locked) };
         after = Some(last.path.clone());
         let files = page.iter().filter(|row| !row.entry.is_directory());
-        let objects: Vec<_> = files.map(|row| lock_or_report(shared, row, may_be_locked)).collect();
+        let objects: Vec<_> = files.map(|row| lock_or_report(pass, row, may_be_locked)).collect();
         let results: Vec<bool> = stream::iter(objects).buffer_unordered(CONCURRENT_OBJECTS).try_collect().await?;
         locked += results.into_iter().filter(|is_locked| *is_locked).count() as u64;
     }
 }
 
-async fn lock_or_report(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
-    let (reason, why) = match Box::pin(lock(shared, row, may_be_locked)).await {
+async fn lock_or_report(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
+    let (reason, why) = match Box::pin(lock(pass, row, may_be_locked)).await {
         Ok(is_locked) => return Ok(is_locked),
         Err(error) if error.is_transient() => return Err(error),
         Err(error @ (TransferError::Changed { .. } | TransferError::NotFound { .. })) => (FileReason::Changing, error),
         Err(error) if error.backend_refusing_file().is_some() => (FileReason::Refused, error),
         Err(error) => return Err(error),
     };
-    shared.report(&row.path, reason, &format!("its locks were not kept: {}", chain(&why))).map(|()| false)
+    pass.report(&row.path, reason, &format!("its locks were not kept: {}", chain(&why))).map(|()| false)
 }
 
 /// Reports a difference in an object's locks or class, and keeps what the report says about the object already.
-fn report_difference(shared: &Shared, path: &RelativePath, why: &str) -> Result<(), TransferError> {
-    let Some(earlier) = shared.listing.row_of(path.as_str())? else {
-        return shared.report(path, FileReason::MetadataDropped, why);
+fn report_difference(pass: &Pass, path: &RelativePath, why: &str) -> Result<(), TransferError> {
+    let Some(earlier) = pass.listing.row_of(path.as_str())? else {
+        return pass.report(path, FileReason::MetadataDropped, why);
     };
     // A row that only tells how the object was copied would not count as a difference.
     let reason = if earlier.reason.is_left_out() { earlier.reason } else { FileReason::MetadataDropped };
-    shared.report(path, reason, &format!("{}; {why}", earlier.message))
+    pass.report(path, reason, &format!("{}; {why}", earlier.message))
 }
 
 /// Returns whether the object got a lock. `may_be_locked` says whether the target's bucket can have locks.
-async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
-    let Some(done) = shared.journal.done_file(&shared.job.id, &row.path)? else { return Ok(false) };
-    let (backend, path) = shared.source(row);
+async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, TransferError> {
+    let Some(done) = pass.journal.done_file(&pass.job.id, &row.path)? else { return Ok(false) };
+    let (backend, path) = pass.source(row);
     let source = bucket(&**backend)?;
-    let target = bucket(&*shared.target)?;
+    let target = bucket(&*pass.target)?;
     let changed = |end: &Objects| TransferError::Changed { backend: end.name().to_owned(), path: row.path.to_string() };
 
-    let wanted = shared.flow.request(Step::Source, source.current_version(&path)).await?;
+    let wanted = pass.flow.request(Step::Source, source.current_version(&path)).await?;
     let lacks = |present: &Locks| wanted.locks.missing_in(present, Timestamp::now());
     let wanted_class = wanted.storage_class.as_ref().filter(|_| target.keeps_classes());
     let report_surplus = |present: &Locks| {
@@ -183,34 +183,34 @@ async fn lock(shared: &Shared, row: &Listed, may_be_locked: bool) -> Result<bool
             return Ok(());
         };
         let why = format!("unlike the source, its copy has {surplus}, and Fluvial weakens no lock");
-        report_difference(shared, &row.path, &why)
+        report_difference(pass, &row.path, &why)
     };
     if lacks(&Locks::default()).is_empty() && wanted_class.is_none() {
         if may_be_locked {
-            report_surplus(&shared.flow.request(Step::Target, target.current_version(&row.path)).await?.locks)?;
+            report_surplus(&pass.flow.request(Step::Target, target.current_version(&row.path)).await?.locks)?;
         }
         return Ok(false);
     }
     if wanted.tag.0 != tag_in(&done.source_tag) {
         return Err(changed(source));
     }
-    let present = shared.flow.request(Step::Target, target.current_version(&row.path)).await?;
+    let present = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
     if present.tag != done.target_tag {
         return Err(changed(target));
     }
     if let Some(class) = wanted_class.filter(|class| present.storage_class.as_ref() != Some(class))
         // A write that the store refused for its class has reported that already.
-        && !shared.listing.row_of(row.path.as_str())?.is_some_and(|file| file.message.contains(class.as_str()))
+        && !pass.listing.row_of(row.path.as_str())?.is_some_and(|file| file.message.contains(class.as_str()))
     {
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");
-        report_difference(shared, &row.path, &why)?;
+        report_difference(pass, &row.path, &why)?;
     }
     let missing = lacks(&present.locks);
     if missing.is_empty() {
         return report_surplus(&present.locks).map(|()| false);
     }
-    shared.flow.request(Step::Target, target.lock(&row.path, &present, &missing)).await?;
-    let shown = shared.flow.request(Step::Target, target.current_version(&row.path)).await?;
+    pass.flow.request(Step::Target, target.lock(&row.path, &present, &missing)).await?;
+    let shown = pass.flow.request(Step::Target, target.current_version(&row.path)).await?;
     if !lacks(&shown.locks).is_empty() {
         let why = "the store took its locks but does not show them, or the credentials may not read them".to_owned();
         return Err(TransferError::BadEntry { backend: target.name().to_owned(), name: row.path.to_string(), why });

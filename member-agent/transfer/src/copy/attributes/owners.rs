@@ -16,7 +16,7 @@ use nix::libc::{S_IFDIR, S_IFLNK, S_IFMT, S_IFREG};
 use crate::TransferError;
 use crate::backend::owners::{BATCH, OwnerChange, Owners, Ownership, SetOwners};
 use crate::backend::{Reader, Tag, written_mode};
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::{Listed, OpenMount};
 
@@ -26,41 +26,41 @@ fn has_no_owners(backend: &dyn Reader) -> TransferError {
 }
 
 /// The calls that set the target's owners; `None` for an object store.
-fn setter(shared: &Shared) -> Result<Option<&dyn SetOwners>, TransferError> {
-    if !shared.target.capabilities().has_directories() {
+fn setter(pass: &Pass) -> Result<Option<&dyn SetOwners>, TransferError> {
+    if !pass.target.capabilities().has_directories() {
         return Ok(None);
     }
-    shared.target.as_owners().and_then(Owners::as_writable).map(Some).ok_or_else(|| has_no_owners(&*shared.target))
+    pass.target.as_owners().and_then(Owners::as_writable).map(Some).ok_or_else(|| has_no_owners(&*pass.target))
 }
 
 /// Reads the owners of all listed entries. Fails if either end cannot have owners.
-pub(crate) async fn collect(shared: &Arc<Shared>) -> Result<(), TransferError> {
-    setter(shared)?;
-    collected::create(&shared.listing)?;
-    for (number, mount) in shared.sources.iter().enumerate() {
+pub(crate) async fn collect(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    setter(pass)?;
+    collected::create(&pass.listing)?;
+    for (number, mount) in pass.sources.iter().enumerate() {
         if !mount.backend.capabilities().has_directories() {
-            table::load(shared, mount).await?;
+            table::load(pass, mount).await?;
             continue;
         }
-        look_up(shared, mount, vec![mount.path.clone()]).await?;
-        let mut page = shared.listing.page(None)?;
+        look_up(pass, mount, vec![mount.path.clone()]).await?;
+        let mut page = pass.listing.page(None)?;
         while let Some(last) = page.last().map(|row| row.path.clone()) {
             page.retain(|row| row.mount == number && row.path.strip_prefix(&mount.path).is_some());
             for rows in page.chunks(BATCH) {
-                look_up(shared, mount, rows.iter().map(|row| row.path.clone()).collect()).await?;
+                look_up(pass, mount, rows.iter().map(|row| row.path.clone()).collect()).await?;
             }
-            page = shared.listing.page(Some(&last))?;
+            page = pass.listing.page(Some(&last))?;
         }
     }
     Ok(())
 }
 
-async fn look_up(shared: &Arc<Shared>, mount: &OpenMount, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+async fn look_up(pass: &Arc<Pass>, mount: &OpenMount, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let source = mount.backend.as_owners().ok_or_else(|| has_no_owners(&*mount.backend))?;
     let below: Vec<_> = paths.iter().map(|path| mount.below(path)).collect();
     let found = source.owners(&below).await?;
     let rows: Vec<_> = paths.into_iter().zip(found).filter_map(|(path, found)| Some((path, found?))).collect();
-    shared.blocking(move |shared| collected::put(&shared.listing, &rows)).await
+    pass.blocking(move |pass| collected::put(&pass.listing, &rows)).await
 }
 
 /// The ownership for an entry as it was copied; `None` if `found` is that of another entry. A live file may have been
@@ -85,17 +85,17 @@ fn fitted(found: Ownership, entry: &Entry, is_live: bool) -> Option<Ownership> {
 
 /// The journal's record of a row, with the ownership that it is to have. `None` if the row was not copied, or is a
 /// directory that exists only because a source is mounted in it.
-fn wanted(shared: &Shared, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, TransferError> {
-    let reported = shared.listing.reported(&row.path)?;
+fn wanted(pass: &Pass, row: &Listed) -> Result<Option<(DoneFile, Ownership)>, TransferError> {
+    let reported = pass.listing.reported(&row.path)?;
     if reported.is_some_and(|reason| reason.is_failure() || reason == FileReason::Vanished) {
         return Ok(None);
     }
-    let Some(done) = shared.journal.done_file(&shared.job.id, &row.path)? else { return Ok(None) };
-    let source = &shared.sources.get(row.mount).unwrap_or(&shared.sources[0]).backend;
+    let Some(done) = pass.journal.done_file(&pass.job.id, &row.path)? else { return Ok(None) };
+    let source = &pass.sources.get(row.mount).unwrap_or(&pass.sources[0]).backend;
     let is_live = source.capabilities().has_directories();
-    match collected::get(&shared.listing, &row.path)?.and_then(|found| fitted(found, &done.entry, is_live)) {
+    match collected::get(&pass.listing, &row.path)?.and_then(|found| fitted(found, &done.entry, is_live)) {
         Some(ownership) => Ok(Some((done, ownership))),
-        None if shared.sources.iter().any(|mount| mount.path.strip_prefix(&row.path).is_some()) => Ok(None),
+        None if pass.sources.iter().any(|mount| mount.path.strip_prefix(&row.path).is_some()) => Ok(None),
         None if is_live => {
             Err(TransferError::Changed { backend: source.name().to_owned(), path: row.path.to_string() })
         }
@@ -110,35 +110,31 @@ fn wanted(shared: &Shared, row: &Listed) -> Result<Option<(DoneFile, Ownership)>
 }
 
 /// Gives the copied entries their owners, or writes the table.
-pub(crate) async fn apply(shared: &Arc<Shared>) -> Result<(), TransferError> {
+pub(crate) async fn apply(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let root = RelativePath::root();
-    let top = collected::get(&shared.listing, &root)?.filter(|top| top.mode & S_IFMT == S_IFDIR);
-    let Some(target) = setter(shared)? else {
-        return table::store(shared, top, |shared, row| Ok(wanted(shared, row)?.map(|(_, ownership)| ownership))).await;
+    let top = collected::get(&pass.listing, &root)?.filter(|top| top.mode & S_IFMT == S_IFDIR);
+    let Some(target) = setter(pass)? else {
+        return table::store(pass, top, |pass, row| Ok(wanted(pass, row)?.map(|(_, ownership)| ownership))).await;
     };
-    let mut page = shared.listing.page(None)?;
+    let mut page = pass.listing.page(None)?;
     while let Some(last) = page.last().map(|row| row.path.clone()) {
-        let of_page = move |shared: &Shared| page.iter().filter_map(|row| wanted(shared, row).transpose()).collect();
-        let entries: Vec<_> = shared.blocking(of_page).await?;
+        let of_page = move |pass: &Pass| page.iter().filter_map(|row| wanted(pass, row).transpose()).collect();
+        let entries: Vec<_> = pass.blocking(of_page).await?;
         for batch in entries.chunks(BATCH) {
-            set(shared, target, batch).await?;
+            set(pass, target, batch).await?;
         }
-        page = shared.listing.page(Some(&last))?;
+        page = pass.listing.page(Some(&last))?;
     }
     if let Some(top) = top {
         let any = Tag(String::new());
         let done = DoneFile { path: root, entry: Entry::DIRECTORY, source_tag: any.clone(), target_tag: any };
-        set(shared, target, &[(done, top)]).await?;
+        set(pass, target, &[(done, top)]).await?;
     }
-    shared.target.sync(&[]).await
+    pass.target.sync(&[]).await
 }
 
 /// Sets owners, and records the tags that result, so that the next pass finds the files unchanged.
-async fn set(
-    shared: &Arc<Shared>,
-    target: &dyn SetOwners,
-    entries: &[(DoneFile, Ownership)],
-) -> Result<(), TransferError> {
+async fn set(pass: &Arc<Pass>, target: &dyn SetOwners, entries: &[(DoneFile, Ownership)]) -> Result<(), TransferError> {
     let change = |(done, ownership): &(DoneFile, Ownership)| OwnerChange {
         path: done.path.clone(),
         tag: done.target_tag.clone(),
@@ -148,12 +144,11 @@ async fn set(
     let tags = target.set_owners(&changes).await?;
     let mut retagged = Vec::new();
     for ((done, _), tag) in entries.iter().zip(tags) {
-        let changed =
-            || TransferError::Changed { backend: shared.target.name().to_owned(), path: done.path.to_string() };
+        let changed = || TransferError::Changed { backend: pass.target.name().to_owned(), path: done.path.to_string() };
         let target_tag = tag.ok_or_else(changed)?;
         if !done.entry.is_directory() && target_tag != done.target_tag {
             retagged.push(Done::File(DoneFile { target_tag, ..done.clone() }));
         }
     }
-    shared.blocking(move |shared| shared.journal.record(&shared.job.id, &retagged)).await
+    pass.blocking(move |pass| pass.journal.record(&pass.job.id, &retagged)).await
 }

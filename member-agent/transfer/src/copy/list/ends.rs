@@ -17,7 +17,7 @@ use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, StorageBackend, raw_keys};
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::listing::partial::disjoint;
 use crate::records::listing::{Listed, Listing, OpenMount, PAGE};
@@ -122,13 +122,13 @@ pub(crate) async fn list_changes(
 }
 
 /// Lists the target after the steps of the pass are done.
-pub(crate) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, TransferError> {
-    let file = listing_file(&shared.journal, &shared.job.id, "after");
-    let paths = shared.blocking(|shared| {
-        let paths = shared.steps.paths(MAX_LOOKUPS + 1)?;
-        if !shared.target.capabilities().has_directories() {
+pub(crate) async fn after_steps(pass: &Arc<Pass>) -> Result<Listing, TransferError> {
+    let file = listing_file(&pass.journal, &pass.job.id, "after");
+    let paths = pass.blocking(|pass| {
+        let paths = pass.steps.paths(MAX_LOOKUPS + 1)?;
+        if !pass.target.capabilities().has_directories() {
             for path in &paths {
-                if involves_marker(shared, path)? {
+                if involves_marker(pass, path)? {
                     return Ok(None);
                 }
             }
@@ -136,22 +136,22 @@ pub(crate) async fn after_steps(shared: &Arc<Shared>) -> Result<Listing, Transfe
         Ok(Some(paths))
     });
     match paths.await? {
-        Some(paths) if matches!(shared.job.mode, Mode::Mirror { .. }) && !shared.job.rereads() => {
-            refreshed(&shared.target, shared.at_target.clone(), paths, file).await
+        Some(paths) if matches!(pass.job.mode, Mode::Mirror { .. }) && !pass.job.rereads() => {
+            refreshed(&pass.target, pass.at_target.clone(), paths, file).await
         }
-        _ => list_target(&shared.target, file, Some(shared.at_target.clone())).await,
+        _ => list_target(&pass.target, file, Some(pass.at_target.clone())).await,
     }
 }
 
 /// Whether a step has written or removed the marker object of a directory, which only a listing shows.
-fn involves_marker(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
-    if verbatim::handles_marker(shared, path)? {
+fn involves_marker(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
+    if verbatim::handles_marker(pass, path)? {
         return Ok(false);
     }
-    let has_marker = shared.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
-    let wanted = shared.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
+    let has_marker = pass.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
+    let wanted = pass.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
     let Some(wanted) = wanted else { return Ok(has_marker) };
-    Ok(has_marker || wanted.entry != Entry::DIRECTORY || !shared.listing.has_children(path)?)
+    Ok(has_marker || wanted.entry != Entry::DIRECTORY || !pass.listing.has_children(path)?)
 }
 
 /// Returns a listing of the target that is up to date for `paths`. It looks the paths up in `known` if they are few,

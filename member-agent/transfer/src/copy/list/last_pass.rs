@@ -12,7 +12,7 @@ use fluvial_base::manifest::{RelativePath, Root};
 
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::records::listing::kept::Manifests;
 use crate::records::listing::{Listing, OpenMount, PAGE, lists_raw_keys};
 use crate::{BlockStore, TransferError};
@@ -75,20 +75,20 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
 }
 
 /// Whether the listings of this pass are worth keeping.
-pub(crate) fn is_wanted(Shared { job, sources, listing, .. }: &Shared) -> Result<bool, TransferError> {
+pub(crate) fn is_wanted(Pass { job, sources, listing, .. }: &Pass) -> Result<bool, TransferError> {
     Ok(lists_sources(job, sources) && (job.keeps_listings || listing.has_more_than(PAGE as u64)?))
 }
 
 /// Keeps the listings of a pass that has recorded `manifests`. The next pass checks the `unsettled` paths again.
 pub(crate) fn keep(
-    shared: &Shared,
+    pass: &Pass,
     at_target: &Listing,
     manifests: Manifests,
     unsettled: &[RelativePath],
     is_complete: bool,
 ) -> Result<(), TransferError> {
-    let Shared { listing, blocks, last_pass, .. } = shared;
-    if !is_wanted(shared)? {
+    let Pass { listing, blocks, last_pass, .. } = pass;
+    if !is_wanted(pass)? {
         return Ok(());
     }
     listing.forget_changes()?;
@@ -96,33 +96,33 @@ pub(crate) fn keep(
     at_target.mark_changed(unsettled)?;
     // The journal has the lost attributes of objects, so the next pass need not look at their files. Those of a folder's
     // entries are known only from its listing.
-    if shared.sources.iter().all(|mount| mount.backend.keeps_attributes()) {
+    if pass.sources.iter().all(|mount| mount.backend.keeps_attributes()) {
         listing.clear_reported(FileReason::MetadataDropped)?;
     }
     at_target.mark_changed(&listing.reported_paths()?)?;
     blocks.hold(manifests.root, last_pass.map(|last| last.root));
     blocks.hold(manifests.listed, last_pass.map(|last| last.listed));
-    store(shared, at_target, manifests, is_complete)
+    store(pass, at_target, manifests, is_complete)
 }
 
 /// Gives back the listings after a pass that has only planned, with the changes that it has found.
-pub(crate) fn put_back(shared: &Shared, is_complete: bool) -> Result<(), TransferError> {
+pub(crate) fn put_back(pass: &Pass, is_complete: bool) -> Result<(), TransferError> {
     // Only a follower's own listings count as complete. Those of another operation may be long out of date when the
     // follower's next pass uses them.
-    let is_complete = is_complete && shared.job.keeps_listings;
-    let are_tracked = shared.listing.tracks_changes() && shared.at_target.tracks_changes();
-    match shared.last_pass {
-        Some(last) if are_tracked => store(shared, &shared.at_target, last, is_complete),
+    let is_complete = is_complete && pass.job.keeps_listings;
+    let are_tracked = pass.listing.tracks_changes() && pass.at_target.tracks_changes();
+    match pass.last_pass {
+        Some(last) if are_tracked => store(pass, &pass.at_target, last, is_complete),
         _ => Ok(()),
     }
 }
 
-fn store(shared: &Shared, at_target: &Listing, manifests: Manifests, is_complete: bool) -> Result<(), TransferError> {
-    let [source, target] = files(&shared.job, &shared.blocks)?;
-    let mut names = vec![name(manifests.root, &shared.sources)];
+fn store(pass: &Pass, at_target: &Listing, manifests: Manifests, is_complete: bool) -> Result<(), TransferError> {
+    let [source, target] = files(&pass.job, &pass.blocks)?;
+    let mut names = vec![name(manifests.root, &pass.sources)];
     names.extend(is_complete.then(|| COMPLETE.to_owned()));
     // The report's other rows apply to this pass alone.
-    shared.listing.retain_reported([FileReason::Unsupported, FileReason::MetadataDropped])?;
-    shared.listing.keep(&source, &names, manifests)?;
+    pass.listing.retain_reported([FileReason::Unsupported, FileReason::MetadataDropped])?;
+    pass.listing.keep(&source, &names, manifests)?;
     at_target.keep(&target, &names, manifests)
 }

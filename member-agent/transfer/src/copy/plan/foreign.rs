@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
 use crate::copy::remove::is_as_written;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;
 use crate::copy::state::verbatim;
 use crate::copy::write::reuse::Candidates;
@@ -26,11 +26,11 @@ const TAKEN_OVER: &str =
 const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
 
 /// Who wrote the target's file `there`, as far as the journal can tell.
-pub(crate) fn owner(shared: &Shared, there: &Listed, done: Option<&DoneFile>) -> Result<Owner, TransferError> {
-    if shared.job.mode.rules().is_none()
+pub(crate) fn owner(pass: &Pass, there: &Listed, done: Option<&DoneFile>) -> Result<Owner, TransferError> {
+    if pass.job.mode.rules().is_none()
         || done.is_some_and(|done| done.target_tag == there.tag)
-        || shared.journal.has_intent(&shared.job.id, &there.path)?
-        || (done.is_none() && verbatim::is_own_marker(shared, there)?)
+        || pass.journal.has_intent(&pass.job.id, &there.path)?
+        || (done.is_none() && verbatim::is_own_marker(pass, there)?)
     {
         return Ok(Owner::Fluvial);
     }
@@ -44,16 +44,16 @@ pub(crate) fn owner(shared: &Shared, there: &Listed, done: Option<&DoneFile>) ->
 
 /// Reports a planned write over a file that is not known to be Fluvial's.
 pub(crate) fn report_planned(
-    shared: &Shared,
+    pass: &Pass,
     row: &Listed,
     there: &Listed,
     done: Option<&DoneFile>,
     owner: Owner,
 ) -> Result<(), TransferError> {
     let (reason, message) = match owner {
-        Owner::Other if takes_equal(shared) && there.size() == row.size() => return Ok(()),
-        Owner::Other if keeps_foreign(shared) => (FileReason::Foreign, KEPT),
-        _ if !shared.job.dry_run || keeps_foreign(shared) => return Ok(()),
+        Owner::Other if takes_equal(pass) && there.size() == row.size() => return Ok(()),
+        Owner::Other if keeps_foreign(pass) => (FileReason::Foreign, KEPT),
+        _ if !pass.job.dry_run || keeps_foreign(pass) => return Ok(()),
         Owner::Other if there.size() == row.size() => (FileReason::Compared, MAY_REPLACE),
         Owner::Other => (FileReason::Changed, REPLACES),
         // A record without a tag came from a manifest. It shows only that this agent has not seen the file, not that
@@ -63,67 +63,67 @@ pub(crate) fn report_planned(
         }
         _ => return Ok(()),
     };
-    shared.report(&row.path, reason, message)
+    pass.report(&row.path, reason, message)
 }
 
-fn keeps_foreign(shared: &Shared) -> bool {
-    shared.job.mode.rules().is_some_and(|rules| rules.keep_foreign)
+fn keeps_foreign(pass: &Pass) -> bool {
+    pass.job.mode.rules().is_some_and(|rules| rules.keep_foreign)
 }
 
-fn takes_equal(shared: &Shared) -> bool {
-    shared.job.mode.rules().is_some_and(|rules| rules.takes_equal)
+fn takes_equal(pass: &Pass) -> bool {
+    pass.job.mode.rules().is_some_and(|rules| rules.takes_equal)
 }
 
 /// Compares other people's files with the source's, if the pass may take over only the equal ones. Returns how many are
 /// equal.
-pub(crate) async fn find_equal(shared: &Arc<Shared>) -> Result<u64, TransferError> {
+pub(crate) async fn find_equal(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     let mut after = None;
     let mut count = 0;
-    while takes_equal(shared) {
-        let page = shared.steps.owned_by(Owner::Other, after.as_ref())?;
+    while takes_equal(pass) {
+        let page = pass.steps.owned_by(Owner::Other, after.as_ref())?;
         let Some(last) = page.last() else { break };
         after = Some(last.clone());
-        let checks: Vec<_> = page.iter().map(|path| compare(shared, path)).collect();
-        let outcomes: Vec<bool> = stream::iter(checks).buffered(shared.job.streams).try_collect().await?;
+        let checks: Vec<_> = page.iter().map(|path| compare(pass, path)).collect();
+        let outcomes: Vec<bool> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
         count += outcomes.into_iter().map(u64::from).sum::<u64>();
     }
     Ok(count)
 }
 
 /// Whether both ends have the same contents at a path. A difference that the sizes do not show is reported.
-async fn compare(shared: &Arc<Shared>, path: &RelativePath) -> Result<bool, TransferError> {
-    let pair = shared.steps.writes.get(path)?.zip(shared.at_target.get(path)?);
+async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, TransferError> {
+    let pair = pass.steps.writes.get(path)?.zip(pass.at_target.get(path)?);
     let Some((row, there)) = pair.filter(|(row, there)| row.size() == there.size()) else { return Ok(false) };
     let is_equal = match (&row.entry, &there.entry) {
-        _ if shared.has_same_checksum(&row, &there) => true,
+        _ if pass.has_same_checksum(&row, &there) => true,
         (Entry::File(file), Entry::File(_)) => {
-            let (source, source_path) = shared.source(&row);
+            let (source, source_path) = pass.source(&row);
             let digest = match file.digest {
-                None => shared.digest_at(source, &source_path, &row.tag, file.size).await?,
+                None => pass.digest_at(source, &source_path, &row.tag, file.size).await?,
                 known => known,
             };
-            digest.is_some() && digest == shared.digest_at(&shared.target, path, &there.tag, file.size).await?
+            digest.is_some() && digest == pass.digest_at(&pass.target, path, &there.tag, file.size).await?
         }
         (ours, theirs) => ours == theirs,
     };
     if !is_equal {
-        shared.report(path, FileReason::Foreign, KEPT)?;
+        pass.report(path, FileReason::Foreign, KEPT)?;
     }
     Ok(is_equal)
 }
 
 /// Reads the target's files whose owner is unknown, if the pass must keep other people's files. Returns how many of
 /// them Fluvial did not write.
-pub(crate) async fn find_changed(shared: &Arc<Shared>) -> Result<u64, TransferError> {
+pub(crate) async fn find_changed(pass: &Arc<Pass>) -> Result<u64, TransferError> {
     let (mut after, mut count) = (None, 0);
-    while keeps_foreign(shared) {
-        let page = shared.steps.owned_by(Owner::Unknown, after.as_ref())?;
+    while keeps_foreign(pass) {
+        let page = pass.steps.owned_by(Owner::Unknown, after.as_ref())?;
         let Some(last) = page.last() else { break };
         after = Some(last.clone());
-        let checks: Vec<_> = page.iter().map(|path| identify(shared, path)).collect();
-        let owners: Vec<_> = stream::iter(checks).buffered(shared.job.streams).try_collect().await?;
+        let checks: Vec<_> = page.iter().map(|path| identify(pass, path)).collect();
+        let owners: Vec<_> = stream::iter(checks).buffered(pass.job.streams).try_collect().await?;
         for (path, _) in page.iter().zip(owners).filter(|(_, owner)| *owner == Owner::Other) {
-            shared.report(path, FileReason::Foreign, KEPT)?;
+            pass.report(path, FileReason::Foreign, KEPT)?;
             count += 1;
         }
     }
@@ -131,65 +131,60 @@ pub(crate) async fn find_changed(shared: &Arc<Shared>) -> Result<u64, TransferEr
 }
 
 /// Determines the unknown owner of a target's file by reading the file's contents.
-async fn identify(shared: &Arc<Shared>, path: &RelativePath) -> Result<Owner, TransferError> {
-    let owner = match shared.at_target.get(path)? {
-        Some(there) if !is_as_written(shared, &there).await? => Owner::Other,
+async fn identify(pass: &Arc<Pass>, path: &RelativePath) -> Result<Owner, TransferError> {
+    let owner = match pass.at_target.get(path)? {
+        Some(there) if !is_as_written(pass, &there).await? => Owner::Other,
         _ => Owner::Fluvial,
     };
-    shared.steps.set_owner(path, owner).map(|()| owner)
+    pass.steps.set_owner(path, owner).map(|()| owner)
 }
 
 /// Returns the owner of the target's file that a row is about to replace. The owner stays unknown if the copy will read
 /// that file later anyway.
 pub(crate) async fn before_write(
-    shared: &Arc<Shared>,
+    pass: &Arc<Pass>,
     row: &Listed,
     candidates: &Candidates,
 ) -> Result<Owner, TransferError> {
     let Some(there) = &candidates.there else { return Ok(Owner::Fluvial) };
     let is_compared =
         matches!((&row.entry, &there.entry), (Entry::File(new), Entry::File(old)) if new.size == old.size);
-    match shared.steps.owner(&row.path)? {
-        Owner::Unknown if !is_compared => Box::pin(identify(shared, &row.path)).await,
+    match pass.steps.owner(&row.path)? {
+        Owner::Unknown if !is_compared => Box::pin(identify(pass, &row.path)).await,
         owner => Ok(owner),
     }
 }
 
 /// Records that a row was written over the file of `owner`.
-pub(crate) fn written(
-    shared: &Shared,
-    row: &Listed,
-    candidates: &Candidates,
-    owner: Owner,
-) -> Result<(), TransferError> {
+pub(crate) fn written(pass: &Pass, row: &Listed, candidates: &Candidates, owner: Owner) -> Result<(), TransferError> {
     let recorded = candidates.recorded.as_ref().and_then(|done| done.entry.digest());
     let was_as_written = recorded.is_some() && candidates.there_digest.get() == Some(&recorded);
     if owner == Owner::Fluvial || was_as_written {
         return Ok(());
     }
-    shared.journal.record_replaced(&shared.job.id, &row.path)
+    pass.journal.record_replaced(&pass.job.id, &row.path)
 }
 
 /// Records that the file of `owner` was found equal to a row.
-pub(crate) fn found_equal(shared: &Shared, row: &Listed, owner: Owner) -> Result<(), TransferError> {
+pub(crate) fn found_equal(pass: &Pass, row: &Listed, owner: Owner) -> Result<(), TransferError> {
     if owner != Owner::Other {
         return Ok(());
     }
-    shared.tally().taken_over += 1;
-    shared.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::Compared, TAKEN_OVER))
+    pass.tally().taken_over += 1;
+    pass.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::Compared, TAKEN_OVER))
 }
 
 /// Adds the replaced files of other people to the report, including those from earlier runs that ended without a
 /// report.
-pub(crate) fn report_replaced(shared: &Shared) -> Result<(), TransferError> {
+pub(crate) fn report_replaced(pass: &Pass) -> Result<(), TransferError> {
     let mut after = None;
     loop {
-        let page = shared.journal.replaced(&shared.job.id, after.as_ref())?;
+        let page = pass.journal.replaced(&pass.job.id, after.as_ref())?;
         let Some(last) = page.last() else { return Ok(()) };
         after = Some(last.clone());
-        shared.tally().replaced_foreign += page.len() as u64;
+        pass.tally().replaced_foreign += page.len() as u64;
         for path in page {
-            shared.listing.add_to_report(&ReportedFile::new(path, FileReason::Changed, REPLACED))?;
+            pass.listing.add_to_report(&ReportedFile::new(path, FileReason::Changed, REPLACED))?;
         }
     }
 }

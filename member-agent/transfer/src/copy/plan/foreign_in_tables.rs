@@ -15,7 +15,7 @@ use fluvial_base::transfer::{Changes, MirrorRules};
 
 use crate::TransferError;
 use crate::backend::raw_keys;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;
 use crate::copy::state::tables::{Tables, for_rows_below};
 use crate::records::listing::Listed;
@@ -40,7 +40,7 @@ fn is_own_record(path: &str) -> bool {
 }
 
 pub(crate) struct ForeignInTables<'a> {
-    shared: &'a Shared,
+    pass: &'a Pass,
     rules: MirrorRules,
     /// Whether all foreign entries are removed from a claim, which is what hubs of earlier releases ask for.
     clears_volume: bool,
@@ -54,22 +54,22 @@ pub(crate) struct ForeignInTables<'a> {
 }
 
 impl<'a> ForeignInTables<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> Result<Self, TransferError> {
-        let rules = shared.job.mode.rules();
-        let tables = &shared.source_tables;
+    pub(crate) fn new(pass: &'a Pass) -> Result<Self, TransferError> {
+        let rules = pass.job.mode.rules();
+        let tables = &pass.source_tables;
         let mut filters = Vec::new();
-        for (source, mount) in shared.job.sources.iter().zip(&shared.sources) {
+        for (source, mount) in pass.job.sources.iter().zip(&pass.sources) {
             let (location, filter) = (&source.location, &source.location.selection.filter);
-            if (!tables.is_empty() || shared.job.mode.is_exact()) && !filter.is_empty() {
+            if (!tables.is_empty() || pass.job.mode.is_exact()) && !filter.is_empty() {
                 filters.push((mount.path.clone(), filter.compile().map_err(|error| location.bad(error.to_string()))?));
             }
         }
         let (rules, is_relocated, commits) = (rules.unwrap_or_default(), HashMap::new(), BTreeMap::new());
-        let clears_volume = shared.job.is_volume
+        let clears_volume = pass.job.is_volume
             && rules.delete_foreign
             && !rules.is_exact
-            && (rules.allow_empty || shared.listing.sums()?.files > 0);
-        Ok(Self { shared, rules, clears_volume, tables, filters, is_relocated, commits })
+            && (rules.allow_empty || pass.listing.sums()?.files > 0);
+        Ok(Self { pass, rules, clears_volume, tables, filters, is_relocated, commits })
     }
 
     fn is_left_out(&self, there: &Listed) -> bool {
@@ -115,7 +115,7 @@ impl<'a> ForeignInTables<'a> {
         let mut found = false;
         for directory in [table.join("metadata"), Ok(table.clone())] {
             let Ok(start) = directory.and_then(|it| it.join(RELOCATED_PREFIX)) else { continue };
-            let next = self.shared.at_target.path_after(&start)?;
+            let next = self.pass.at_target.path_after(&start)?;
             found |= next.is_some_and(|path| path.as_str().starts_with(start.as_str()));
         }
         self.is_relocated.insert(table.clone(), found);
@@ -124,17 +124,17 @@ impl<'a> ForeignInTables<'a> {
 
     /// Plans the removal of an entry. One that is `in_the_way` of a write is removed first.
     pub(crate) fn remove(&self, there: &Listed, in_the_way: bool, changes: &mut Changes) -> Result<(), TransferError> {
-        self.shared.steps.remove(there, None, in_the_way)?;
+        self.pass.steps.remove(there, None, in_the_way)?;
         self.count_removal(there, changes)
     }
 
     /// Counts a planned removal as that of somebody else's entry.
     pub(crate) fn count_removal(&self, there: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let is_file = !there.entry.is_directory();
-        self.shared.steps.set_owner(&there.path, Owner::Other)?;
+        self.pass.steps.set_owner(&there.path, Owner::Other)?;
         changes.removed_foreign += u64::from(is_file);
-        if is_file && self.shared.job.dry_run {
-            self.shared.report(&there.path, FileReason::Removed, REMOVED)?;
+        if is_file && self.pass.job.dry_run {
+            self.pass.report(&there.path, FileReason::Removed, REMOVED)?;
         }
         Ok(())
     }
@@ -177,16 +177,16 @@ impl<'a> ForeignInTables<'a> {
     /// Removes from the plan all writes into tables that have foreign commits, and reports those tables. The report
     /// also holds back the pass's removals.
     pub(crate) fn stop_tables(self, changes: &mut Changes) -> Result<(), TransferError> {
-        let shared = self.shared;
+        let pass = self.pass;
         for (table, commit) in self.commits {
             let mut has_writes = false;
-            for_rows_below(&shared.steps.writes, &[table], |row| {
+            for_rows_below(&pass.steps.writes, &[table], |row| {
                 has_writes |= !row.entry.is_directory();
-                shared.steps.writes.remove(&row.path)?;
-                shared.report(&row.path, FileReason::Refused, WITHHELD)
+                pass.steps.writes.remove(&row.path)?;
+                pass.report(&row.path, FileReason::Refused, WITHHELD)
             })?;
             if has_writes || !self.rules.accepts_later_commits {
-                shared.report(&commit, FileReason::Refused, COMMIT)?;
+                pass.report(&commit, FileReason::Refused, COMMIT)?;
                 changes.stopped_tables += 1;
             }
         }

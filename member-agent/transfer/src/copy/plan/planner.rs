@@ -14,7 +14,7 @@ use crate::TransferError;
 use crate::backend::{Detail, Tag, raw_keys};
 use crate::copy::job::{Mode, Verify};
 use crate::copy::remove::EDITED;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::{Owner, Resemblance};
 use crate::copy::state::verbatim;
 use crate::copy::write::directories::final_mode;
@@ -28,24 +28,24 @@ const NOT_REMOVED: &str = "the target has a file or directory in its place that 
 
 /// Whether a path stands for an object beside a directory, and a directory above both cannot be made. Written without its
 /// directory, the object would be listed as a plain file, and so seem to be missing.
-fn is_key_in_refused_directory(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+fn is_key_in_refused_directory(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
     let parent = raw_keys::shadowed_path(path).and_then(|shadowed| shadowed.parent());
     for directory in std::iter::successors(parent, RelativePath::parent) {
-        if shared.listing.reported(&directory)? == Some(FileReason::Refused) {
+        if pass.listing.reported(&directory)? == Some(FileReason::Refused) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Fills [`Shared::steps`] and returns their sums.
-pub(crate) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError> {
-    if let Mode::Mirror { previous: Some(root), .. } = shared.job.mode {
-        record_manifest(shared, root)?;
+/// Fills [`Pass::steps`] and returns their sums.
+pub(crate) fn plan(pass: &Pass) -> Result<(Changes, Traffic), TransferError> {
+    if let Mode::Mirror { previous: Some(root), .. } = pass.job.mode {
+        record_manifest(pass, root)?;
     }
-    let (estimate, in_tables) = (Estimate::new(shared), ForeignInTables::new(shared)?);
-    let mut planner = Planner { shared, changes: Changes::default(), in_previous: 0, estimate, in_tables };
-    let Shared { listing, at_target, .. } = shared;
+    let (estimate, in_tables) = (Estimate::new(pass), ForeignInTables::new(pass)?);
+    let mut planner = Planner { pass, changes: Changes::default(), in_previous: 0, estimate, in_tables };
+    let Pass { listing, at_target, .. } = pass;
     if at_target.tracks_changes() {
         at_target.mark_changed(&[listing.reported_paths()?, at_target.reported_paths()?].concat())?;
     }
@@ -55,10 +55,10 @@ pub(crate) fn plan(shared: &Shared) -> Result<(Changes, Traffic), TransferError>
     planner.writes(&scope)?;
     let Planner { mut changes, in_previous, estimate, in_tables, .. } = planner;
     in_tables.stop_tables(&mut changes)?;
-    if let Some(previous) = &shared.previous
-        && !shared.job.mode.is_in_place()
+    if let Some(previous) = &pass.previous
+        && !pass.job.mode.is_in_place()
     {
-        changes.previous_files = shared.journal.count_files(&previous.job)?;
+        changes.previous_files = pass.journal.count_files(&previous.job)?;
         changes.removed = changes.previous_files.saturating_sub(in_previous);
     }
     Ok((changes, estimate.finish()))
@@ -73,13 +73,13 @@ struct OldName {
 
 /// Enters the files of an earlier pass's manifest into a journal that has not seen that pass. The rows get no tags, so
 /// each file is read before it is trusted.
-fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
-    let (journal, job) = (&shared.journal, &shared.job.id);
+fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
+    let (journal, job) = (&pass.journal, &pass.job.id);
     if journal.job(job)?.is_some_and(|(_, recorded, _)| recorded == Some(root)) && journal.has_progress(job)? {
         return Ok(());
     }
-    let (mut at_target, mut page) = (Rows::of(&shared.at_target), Vec::new());
-    for entry in walk(root, shared.blocks.getter()) {
+    let (mut at_target, mut page) = (Rows::of(&pass.at_target), Vec::new());
+    for entry in walk(root, pass.blocks.getter()) {
         let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "read a copy's manifest", source })?;
         let is_same_kind = |there: &Listed| there.entry.is_directory() == entry.is_directory();
         let Some(there) = at_target.seek(&path)?.filter(is_same_kind) else { continue };
@@ -101,7 +101,7 @@ fn record_manifest(shared: &Shared, root: Root) -> Result<(), TransferError> {
         }
     }
     journal.record(job, &page)?;
-    journal.start(job, &shared.job.target.redacted(), Some(root))
+    journal.start(job, &pass.job.target.redacted(), Some(root))
 }
 
 /// Clears `top` if `path` is no longer inside that directory.
@@ -110,7 +110,7 @@ fn leave(top: &mut Option<RelativePath>, path: &RelativePath) {
 }
 
 struct Planner<'a> {
-    shared: &'a Shared,
+    pass: &'a Pass,
     changes: Changes,
     /// How many of the source's files have a path that the previous copy has too.
     in_previous: u64,
@@ -121,43 +121,43 @@ struct Planner<'a> {
 impl Planner<'_> {
     /// Counts the files outside the scope, which are all in the mirror and unchanged.
     fn count_outside(&mut self, scope: &Scope) -> Result<(), TransferError> {
-        let (shared, Scope::Only(_)) = (self.shared, scope) else { return Ok(()) };
-        let (all, mut rows, mut inside) = (shared.listing.sums()?, scope.rows(&shared.listing), Totals::default());
+        let (pass, Scope::Only(_)) = (self.pass, scope) else { return Ok(()) };
+        let (all, mut rows, mut inside) = (pass.listing.sums()?, scope.rows(&pass.listing), Totals::default());
         while let Some(row) = rows.next()? {
             inside = inside.plus(row.entry.totals());
         }
         let files = all.files - inside.files;
         (self.changes.unchanged, self.changes.previous_files) = (files, files);
-        shared.tally().unchanged += files;
-        shared.meter.reused(files, all.bytes - inside.bytes);
+        pass.tally().unchanged += files;
+        pass.meter.reused(files, all.bytes - inside.bytes);
         Ok(())
     }
 
     /// Plans what happens to the entries that the target has and the source lacks.
     fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
-        let shared @ Shared { job, journal, .. } = self.shared;
-        let (mut at_target, mut wanted) = (scope.rows(&shared.at_target), scope.rows(&shared.listing));
+        let pass @ Pass { job, journal, .. } = self.pass;
+        let (mut at_target, mut wanted) = (scope.rows(&pass.at_target), scope.rows(&pass.listing));
         // The topmost enclosing paths, if any, that are a file at one end and a directory at the other, that belong to
         // somebody else, and that the source could not list.
         let (mut conflict, mut foreign, mut unknown) = (None, None, None);
-        let has_report = shared.listing.has_report()?;
-        let mut retained = Retained::new(shared)?;
+        let has_report = pass.listing.has_report()?;
+        let mut retained = Retained::new(pass)?;
         while let Some(there) = at_target.next()? {
             let (path, is_directory) = (&there.path, there.entry.is_directory());
             [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| leave(top, path));
             let row = wanted.seek(path)?;
-            let reported = if has_report && unknown.is_none() { shared.listing.reported(path)? } else { None };
+            let reported = if has_report && unknown.is_none() { pass.listing.reported(path)? } else { None };
             if reported.is_some_and(|reason| reason.is_failure() || (row.is_none() && job.mode.is_in_place())) {
                 unknown = Some(path.clone());
             }
             match row {
                 Some(row) if row.entry.is_directory() == is_directory => continue,
-                _ if verbatim::stays(shared, &there)? => {
+                _ if verbatim::stays(pass, &there)? => {
                     retained.add(&there)?;
                     continue;
                 }
                 Some(_) => conflict = Some(path.clone()),
-                None if raw_keys::is_raw(path) => conflict = verbatim::obstructed_file(shared, path)?,
+                None if raw_keys::is_raw(path) => conflict = verbatim::obstructed_file(pass, path)?,
                 None => {}
             }
             // An entry that the source could not list may still exist there, so it is not removed.
@@ -169,14 +169,14 @@ impl Planner<'_> {
             let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
                 || !(job.mode.is_in_place() || job.shares_target)
                 || journal.has_intent(&job.id, path)?
-                || verbatim::is_own_marker(shared, &there)?;
+                || verbatim::is_own_marker(pass, &there)?;
             // A directory that is in the way of a file stays only for the sake of the files in it.
             let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&there);
             if is_excluded || (is_ours && job.mode.removes_nothing()) {
                 retained.add(&there)?;
-                conflict.iter().try_for_each(|top| shared.report(top, FileReason::Refused, NOT_REMOVED))?;
+                conflict.iter().try_for_each(|top| pass.report(top, FileReason::Refused, NOT_REMOVED))?;
             } else if is_ours {
-                shared.steps.remove(
+                pass.steps.remove(
                     &there,
                     done.as_ref().filter(|done| done.target_tag == there.tag),
                     conflict.is_some(),
@@ -184,16 +184,16 @@ impl Planner<'_> {
                 if is_directory {
                     retained.note_removal(path);
                     if conflict.is_none() {
-                        self.name_if_empty(&shared.at_target, path, FileReason::Removed)?;
+                        self.name_if_empty(&pass.at_target, path, FileReason::Removed)?;
                     }
                 } else {
                     self.changes.previous_files += 1;
-                    let is_edited = foreign::owner(shared, &there, done.as_ref())? == Owner::Other;
+                    let is_edited = foreign::owner(pass, &there, done.as_ref())? == Owner::Other;
                     if is_edited && job.mode.is_exact() {
                         self.in_tables.count_removal(&there, &mut self.changes)?;
                     } else if is_edited && conflict.is_none() {
                         // A file that somebody has visibly changed stays. Its step only makes the journal forget it.
-                        shared.report(path, FileReason::Foreign, EDITED)?;
+                        pass.report(path, FileReason::Foreign, EDITED)?;
                     } else {
                         self.count(&there, FileReason::Removed, "")?;
                     }
@@ -203,11 +203,11 @@ impl Planner<'_> {
                 if is_directory {
                     retained.note_removal(path);
                     if conflict.is_none() {
-                        self.name_if_empty(&shared.at_target, path, FileReason::Removed)?;
+                        self.name_if_empty(&pass.at_target, path, FileReason::Removed)?;
                     }
                 }
             } else if let Some(top) = &conflict {
-                shared.report(top, FileReason::Refused, OBSTRUCTED)?;
+                pass.report(top, FileReason::Refused, OBSTRUCTED)?;
             } else if job.mode.is_in_place() {
                 if job.mode.is_exact() {
                     retained.add(&there)?;
@@ -215,51 +215,50 @@ impl Planner<'_> {
                 let fate = self.in_tables.add(&there, &mut self.changes)?;
                 if fate != Fate::Removed && foreign.is_none() {
                     let why = if fate == Fate::Stays { foreign_in_tables::STAYS } else { FOREIGN };
-                    shared.report(path, FileReason::Foreign, why)?;
+                    pass.report(path, FileReason::Foreign, why)?;
                     foreign = Some(there.path);
                 }
             }
         }
-        unlisted::plan(shared, &retained, &self.in_tables, &mut self.changes)
+        unlisted::plan(pass, &retained, &self.in_tables, &mut self.changes)
     }
 
     /// Plans what happens to each entry of the source.
     fn writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
-        let shared = self.shared;
-        let (mut rows, mut at_target) = (scope.rows(&shared.listing), scope.rows(&shared.at_target));
-        let (has_report, target_has_report) = (shared.listing.has_report()?, shared.at_target.has_report()?);
-        let (mut recorded, mut page, mut obstructed) =
-            (shared.journal.done_files(&shared.job.id, scope), Vec::new(), None);
+        let pass = self.pass;
+        let (mut rows, mut at_target) = (scope.rows(&pass.listing), scope.rows(&pass.at_target));
+        let (has_report, target_has_report) = (pass.listing.has_report()?, pass.at_target.has_report()?);
+        let (mut recorded, mut page, mut obstructed) = (pass.journal.done_files(&pass.job.id, scope), Vec::new(), None);
         while let Some(row) = rows.next()? {
             leave(&mut obstructed, &row.path);
             let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());
-            let reported = if has_report { shared.listing.reported(&row.path)? } else { None };
+            let reported = if has_report { pass.listing.reported(&row.path)? } else { None };
             // The target's listing leaves out special files.
             let is_hidden = is_directory
                 && target_has_report
                 && listed.is_none()
-                && shared.at_target.reported(&row.path)?.is_some()
-                && !shared.steps.is_obstructed(&row.path)?;
-            let is_blocked = is_hidden || (has_report && is_key_in_refused_directory(shared, &row.path)?);
+                && pass.at_target.reported(&row.path)?.is_some()
+                && !pass.steps.is_obstructed(&row.path)?;
+            let is_blocked = is_hidden || (has_report && is_key_in_refused_directory(pass, &row.path)?);
             if obstructed.is_some() || is_blocked || reported == Some(FileReason::Refused) {
                 if reported != Some(FileReason::Refused) {
-                    shared.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
+                    pass.report(&row.path, FileReason::Refused, OBSTRUCTED)?;
                 }
                 obstructed.get_or_insert(row.path);
                 continue;
             }
             let there = listed.filter(|there| there.entry.is_directory() == is_directory);
             let done = if there.is_some() { recorded.seek(&row.path)? } else { None };
-            let refusal = if there.is_none() { shared.target.refuses_name(&row.path) } else { None };
+            let refusal = if there.is_none() { pass.target.refuses_name(&row.path) } else { None };
             let is_step = match refusal {
                 // An object store needs no object for a directory that has contents, so its name is not refused here.
                 // The names of its contents are checked later.
-                Some(why) if !is_directory || !shared.listing.has_children(&row.path)? => {
-                    shared.report(&row.path, FileReason::Refused, &why).map(|()| false)?
+                Some(why) if !is_directory || !pass.listing.has_children(&row.path)? => {
+                    pass.report(&row.path, FileReason::Refused, &why).map(|()| false)?
                 }
                 _ if is_directory => {
                     if there.is_none() && reported.is_none() {
-                        self.name_if_empty(&shared.listing, &row.path, FileReason::Added)?;
+                        self.name_if_empty(&pass.listing, &row.path, FileReason::Added)?;
                     }
                     self.directory(&row, there, done)?
                 }
@@ -269,27 +268,27 @@ impl Planner<'_> {
                 page.push(row);
             }
             if page.len() == PAGE {
-                shared.steps.writes.put(&std::mem::take(&mut page))?;
+                pass.steps.writes.put(&std::mem::take(&mut page))?;
             }
         }
-        shared.steps.writes.put(&page)
+        pass.steps.writes.put(&page)
     }
 
     /// Whether a directory has to be made, or given its mode.
     fn directory(&self, row: &Listed, there: Option<Listed>, done: Option<DoneFile>) -> Result<bool, TransferError> {
-        let shared = self.shared;
-        verbatim::report_marker(shared, row, there.as_ref())?;
-        let is_empty = || shared.listing.has_children(&row.path).map(|has| !has);
-        match (shared.job.mode, there, done) {
-            (Mode::Check, None, _) if shared.job.is_read_only() && is_empty()? => {
-                shared.report(&row.path, FileReason::Missing, "the directory is missing").map(|()| false)
+        let pass = self.pass;
+        verbatim::report_marker(pass, row, there.as_ref())?;
+        let is_empty = || pass.listing.has_children(&row.path).map(|has| !has);
+        match (pass.job.mode, there, done) {
+            (Mode::Check, None, _) if pass.job.is_read_only() && is_empty()? => {
+                pass.report(&row.path, FileReason::Missing, "the directory is missing").map(|()| false)
             }
-            (Mode::Check, there, _) => Ok(there.is_none() && !shared.job.is_read_only()),
+            (Mode::Check, there, _) => Ok(there.is_none() && !pass.job.is_read_only()),
             (Mode::Mirror { .. }, Some(there), Some(done @ DoneFile { entry: Entry::Directory { mode }, .. })) => {
-                Ok(!shared.is_unchanged(row, &done)
-                    || match shared.target.verify_detail() {
-                        Detail::Full if shared.may_be_default_mode(row, mode) => false,
-                        Detail::Full => there.entry != Entry::Directory { mode: final_mode(shared, mode) },
+                Ok(!pass.is_unchanged(row, &done)
+                    || match pass.target.verify_detail() {
+                        Detail::Full if pass.may_be_default_mode(row, mode) => false,
+                        Detail::Full => there.entry != Entry::Directory { mode: final_mode(pass, mode) },
                         // A store keeps a directory that has lost its last file only if it gets a marker.
                         Detail::Tags => there.tag.0.is_empty() && is_empty()?,
                     })
@@ -306,37 +305,37 @@ impl Planner<'_> {
         done: Option<DoneFile>,
         is_bad: bool,
     ) -> Result<bool, TransferError> {
-        let shared = self.shared;
-        let previous = shared.in_previous(&row.path)?;
+        let pass = self.pass;
+        let previous = pass.in_previous(&row.path)?;
         self.in_previous += u64::from(previous.is_some());
         self.changes.previous_files += u64::from(done.is_some());
         let is_intact = |done: &DoneFile| there.as_ref().is_some_and(|there| there.tag == done.target_tag);
-        let is_unchanged = |done: &DoneFile| shared.is_unchanged(row, done);
+        let is_unchanged = |done: &DoneFile| pass.is_unchanged(row, done);
         let same_size = there.as_ref().filter(|there| there.size() == row.size());
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
-        let is_in_previous = !shared.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
+        let is_in_previous = !pass.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
         if is_bad && !(is_copied || is_in_previous) {
-            if shared.listing.reported(&row.path)? == Some(FileReason::Archived) {
+            if pass.listing.reported(&row.path)? == Some(FileReason::Archived) {
                 self.archived(row, there.is_some())?;
             }
             // The failed file may have been renamed at the source. Its old name at the target would then be the only
             // readable copy, so that stays.
-            if there.is_none() && self.pair(row)?.is_some() && shared.steps.keep_old_name(&row.path)? {
-                shared.tally().held_back += 1;
+            if there.is_none() && self.pair(row)?.is_some() && pass.steps.keep_old_name(&row.path)? {
+                pass.tally().held_back += 1;
             }
             return Ok(false);
         } else if is_bad {
-            shared.listing.clear_report(&row.path)?;
+            pass.listing.clear_report(&row.path)?;
         }
-        let looks_whole = (shared.job.mode, shared.job.verify) == (Mode::Check, Verify::Checksum)
+        let looks_whole = (pass.job.mode, pass.job.verify) == (Mode::Check, Verify::Checksum)
             && same_size.is_some()
             && previous.as_ref().is_none_or(is_intact);
         // In a bucket, only its metadata tells a link from a file with the same bytes, and so with the same tag.
-        let may_differ_unseen = matches!(row.entry, Entry::File(_)) || shared.target.keeps_attributes();
-        if looks_whole || (is_copied && !(shared.job.rereads() && may_differ_unseen)) {
+        let may_differ_unseen = matches!(row.entry, Entry::File(_)) || pass.target.keeps_attributes();
+        if looks_whole || (is_copied && !(pass.job.rereads() && may_differ_unseen)) {
             self.changes.unchanged += 1;
-            shared.tally().unchanged += 1;
-            shared.meter.reused(1, row.entry.totals().bytes);
+            pass.tally().unchanged += 1;
+            pass.meter.reused(1, row.entry.totals().bytes);
             return Ok(false);
         }
         let is_known =
@@ -347,10 +346,10 @@ impl Planner<'_> {
                 self.estimate.take_from_previous(row);
             }
             Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
-                if shared.proving_store(row).is_some() {
+                if pass.proving_store(row).is_some() {
                     self.estimate.transfer(row);
                 } else {
-                    if shared.job.rereads_source || (!is_known && !shared.has_same_checksum(row, there)) {
+                    if pass.job.rereads_source || (!is_known && !pass.has_same_checksum(row, there)) {
                         self.changes.compared_bytes += row.size();
                         self.estimate.read(row);
                     }
@@ -364,7 +363,7 @@ impl Planner<'_> {
                     self.count(row, FileReason::Renamed, &format!("from {old}"))?
                 }
                 Some(OldName { path: old, is_likely: false }) => {
-                    if shared.proving_store(row).is_none() {
+                    if pass.proving_store(row).is_none() {
                         self.estimate.read(row);
                         self.changes.compared_bytes += row.size();
                     }
@@ -384,7 +383,7 @@ impl Planner<'_> {
     /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover it.
     fn archived(&mut self, row: &Listed, replaces: bool) -> Result<(), TransferError> {
         self.estimate.archived(row);
-        if self.shared.job.restore.is_none() {
+        if self.pass.job.restore.is_none() {
             return Ok(());
         }
         self.count(
@@ -396,7 +395,7 @@ impl Planner<'_> {
 
     /// Records who owns the target's file that a step replaces or takes over.
     fn overwrite(&mut self, row: &Listed, there: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
-        let owner = foreign::owner(self.shared, there, done)?;
+        let owner = foreign::owner(self.pass, there, done)?;
         match owner {
             Owner::Fluvial => return Ok(()),
             Owner::Other if there.size() == row.size() => self.changes.taken_over += 1,
@@ -406,22 +405,22 @@ impl Planner<'_> {
             }
             Owner::Unknown => {}
         }
-        self.shared.steps.set_owner(&row.path, owner)?;
-        foreign::report_planned(self.shared, row, there, done, owner)
+        self.pass.steps.set_owner(&row.path, owner)?;
+        foreign::report_planned(self.pass, row, there, done, owner)
     }
 
     /// Looks among the planned removals for a file that the source may have renamed to `row`.
     fn pair(&mut self, row: &Listed) -> Result<Option<OldName>, TransferError> {
-        let shared = self.shared;
-        let (Entry::File(file), 1.., Mode::Mirror { rules, .. }) = (&row.entry, self.changes.removed, shared.job.mode)
+        let pass = self.pass;
+        let (Entry::File(file), 1.., Mode::Mirror { rules, .. }) = (&row.entry, self.changes.removed, pass.job.mode)
         else {
             return Ok(None);
         };
         if raw_keys::is_raw(&row.path) {
             return Ok(None);
         }
-        let has_checksum = shared.sources[row.mount].backend.tag_identifies_contents(&row.tag);
-        let likes = match (file.digest, shared.detail(row)) {
+        let has_checksum = pass.sources[row.mount].backend.tag_identifies_contents(&row.tag);
+        let likes = match (file.digest, pass.detail(row)) {
             (Some(digest), _) => [Some(Resemblance::Digest(digest)), None],
             (None, detail) => [
                 has_checksum.then_some(Resemblance::SourceTag(&row.tag.0)),
@@ -429,17 +428,17 @@ impl Planner<'_> {
                     Detail::Full => Some(Resemblance::SizeAndTime(file.size, file.mtime_ns)),
                     // A multipart object gets a different checksum when it is copied, so only its size can match. If
                     // removals come first to free space, an equal size is too weak a reason to keep a file.
-                    Detail::Tags => (!rules.delete_before && (!has_checksum || file.size > shared.job.part_size))
+                    Detail::Tags => (!rules.delete_before && (!has_checksum || file.size > pass.job.part_size))
                         .then_some(Resemblance::Size(file.size)),
                 },
             ],
         };
         for like in likes.into_iter().flatten() {
-            if shared.steps.plan_rename(&row.path, like)?
-                && let Some(old) = shared.steps.old_name(&row.path)?
+            if pass.steps.plan_rename(&row.path, like)?
+                && let Some(old) = pass.steps.old_name(&row.path)?
             {
                 self.changes.removed -= 1;
-                shared.listing.clear_report(&old)?;
+                pass.listing.clear_report(&old)?;
                 return Ok(Some(OldName { path: old, is_likely: !matches!(like, Resemblance::Size(_)) }));
             }
         }
@@ -454,7 +453,7 @@ impl Planner<'_> {
         directory: &RelativePath,
         reason: FileReason,
     ) -> Result<(), TransferError> {
-        let shared @ Shared { job, sources, target, .. } = self.shared;
+        let pass @ Pass { job, sources, target, .. } = self.pass;
         let has_folder = || {
             target.capabilities().has_directories()
                 || sources.iter().any(|mount| mount.backend.capabilities().has_directories())
@@ -463,7 +462,7 @@ impl Planner<'_> {
         if !is_wanted || listing.has_children(directory)? {
             return Ok(());
         }
-        if job.dry_run { shared.report(directory, reason, EMPTY) } else { shared.name_change(directory, reason, EMPTY) }
+        if job.dry_run { pass.report(directory, reason, EMPTY) } else { pass.name_change(directory, reason, EMPTY) }
     }
 
     /// Counts a step, and names it in the report of a dry run.
@@ -478,11 +477,11 @@ impl Planner<'_> {
         } += 1;
         if matches!(reason, FileReason::Added | FileReason::Changed) {
             changes.bytes += row.entry.totals().bytes;
-            changes.server_side += self.shared.proving_store(row).map_or(0, |_| row.size());
+            changes.server_side += self.pass.proving_store(row).map_or(0, |_| row.size());
             self.estimate.transfer(row);
         } else if reason == FileReason::Renamed {
             self.estimate.reuse(row);
         }
-        if self.shared.job.dry_run { self.shared.report(&row.path, reason, message) } else { Ok(()) }
+        if self.pass.job.dry_run { self.pass.report(&row.path, reason, message) } else { Ok(()) }
     }
 }

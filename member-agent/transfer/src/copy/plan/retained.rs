@@ -13,7 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::TransferError;
 use crate::backend::raw_keys;
 use crate::copy::job::Mode;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::gate::Permit;
 use crate::kept::Method;
 use crate::records::listing::Listed;
@@ -24,20 +24,20 @@ pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// Plans the entries that stay. It must be given entries in path order.
 pub(crate) struct Retained<'a> {
-    shared: &'a Shared,
+    pass: &'a Pass,
     filters: Vec<(&'a RelativePath, Matcher)>,
     /// The directories whose removal is planned, and that may enclose the next entry.
     leaving: Vec<RelativePath>,
 }
 
 impl<'a> Retained<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> Result<Self, TransferError> {
+    pub(crate) fn new(pass: &'a Pass) -> Result<Self, TransferError> {
         let mut filters = Vec::new();
-        for (top, filter) in &shared.job.filters {
+        for (top, filter) in &pass.job.filters {
             filters.push((top, filter.compile().map_err(|error| TransferError::BadJob { what: error.to_string() })?));
         }
         filters.sort_by_key(|(top, _)| std::cmp::Reverse(top.depth()));
-        Ok(Self { shared, filters, leaving: Vec::new() })
+        Ok(Self { pass, filters, leaving: Vec::new() })
     }
 
     /// Whether the filter of the innermost source around an entry would keep it out of the listing.
@@ -70,7 +70,7 @@ impl<'a> Retained<'a> {
 
     /// Leaves an entry where it is, with the directories above it.
     pub(crate) fn add(&mut self, there: &Listed) -> Result<(), TransferError> {
-        let Shared { job, steps, blocks, .. } = self.shared;
+        let Pass { job, steps, blocks, .. } = self.pass;
         for above in self.leaving.drain(..).filter(|above| there.path.strip_prefix(above).is_some()) {
             steps.cancel_removal(&above)?;
         }
@@ -85,13 +85,13 @@ impl<'a> Retained<'a> {
 }
 
 /// Saves the files that leave the manifest for the kept versions, which look for them in the area from now on.
-pub(crate) async fn set_aside(shared: &Arc<Shared>, _: &Permit) -> Result<(), TransferError> {
+pub(crate) async fn set_aside(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
     let mut after = None;
     loop {
-        let page = shared.steps.retained(after.as_ref())?;
+        let page = pass.steps.retained(after.as_ref())?;
         let Some(last) = page.last() else { return Ok(()) };
         after = Some(last.clone());
-        let saves: Vec<_> = page.iter().map(|path| shared.set_aside(path, None, Method::Copy)).collect();
-        stream::iter(saves).buffer_unordered(shared.job.streams).try_collect::<()>().await?;
+        let saves: Vec<_> = page.iter().map(|path| pass.set_aside(path, None, Method::Copy)).collect();
+        stream::iter(saves).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
     }
 }

@@ -9,7 +9,7 @@ use futures::future::join_all;
 
 use crate::TransferError;
 use crate::backend::local::blocking;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::records::listing::{Listed, Rows};
 
 const MAX_SLICES: u64 = 16;
@@ -32,10 +32,10 @@ fn shape(total_bytes: u64) -> (u64, u64) {
 }
 
 /// What a relay would send, in per cent. `None` if the job takes no sample, or none of it could be read.
-pub(crate) async fn relayed_percent(shared: &Arc<Shared>) -> Result<Option<u64>, TransferError> {
-    let Some(sampler) = shared.job.sampler else { return Ok(None) };
-    let slices = shared.blocking(choose).await?;
-    let reads = slices.iter().map(|slice| shared.read(&slice.file, slice.offset, slice.length));
+pub(crate) async fn relayed_percent(pass: &Arc<Pass>) -> Result<Option<u64>, TransferError> {
+    let Some(sampler) = pass.job.sampler else { return Ok(None) };
+    let slices = pass.blocking(choose).await?;
+    let reads = slices.iter().map(|slice| pass.read(&slice.file, slice.offset, slice.length));
     let results = join_all(reads).await.into_iter().zip(&slices);
     let read: Vec<_> = results.filter_map(|(data, slice)| Some((data.ok()?, slice.weight))).collect();
     blocking(move || {
@@ -45,15 +45,15 @@ pub(crate) async fn relayed_percent(shared: &Arc<Shared>) -> Result<Option<u64>,
     .await
 }
 
-fn choose(shared: &Shared) -> Result<Vec<Slice>, TransferError> {
-    let total_bytes = shared.steps.writes.sums()?.bytes;
+fn choose(pass: &Pass) -> Result<Vec<Slice>, TransferError> {
+    let total_bytes = pass.steps.writes.sums()?.bytes;
     let (count, length) = shape(total_bytes);
     let mut slices: Vec<Slice> = Vec::new();
     if count == 0 {
         return Ok(slices);
     }
     let step = total_bytes.div_ceil(count);
-    let mut rows = Rows::of(&shared.steps.writes);
+    let mut rows = Rows::of(&pass.steps.writes);
     // The distance from the beginning of the current file to the next place.
     let mut ahead = step / 2;
     while let Some(row) = rows.next()? {

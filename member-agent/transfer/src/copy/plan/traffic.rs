@@ -3,23 +3,23 @@
 use fluvial_base::transfer::{Payload, Traffic};
 
 use crate::backend::objects::Objects;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::records::listing::Listed;
 
 pub(crate) struct Estimate<'a> {
-    shared: &'a Shared,
+    pass: &'a Pass,
     traffic: Traffic,
 }
 
 impl<'a> Estimate<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> Self {
-        Self { shared, traffic: Traffic { read: vec![Payload::default(); shared.sources.len()], ..Traffic::default() } }
+    pub(crate) fn new(pass: &'a Pass) -> Self {
+        Self { pass, traffic: Traffic { read: vec![Payload::default(); pass.sources.len()], ..Traffic::default() } }
     }
 
     /// Returns the estimate. Listings know only the total size of the objects with a retrieval fee, so the estimate
     /// assumes that those objects are the ones that are read.
     pub(crate) fn finish(mut self) -> Traffic {
-        let (sources, copied) = (self.shared.sources.iter().zip(&self.traffic.read), self.traffic.copied.bytes);
+        let (sources, copied) = (self.pass.sources.iter().zip(&self.traffic.read), self.traffic.copied.bytes);
         let charged = sources.map(|(source, read)| {
             source.backend.as_bucket().map_or(0, |it| it.charged_bytes().min(read.bytes + copied))
         });
@@ -27,12 +27,12 @@ impl<'a> Estimate<'a> {
         if self.traffic.retrieved.iter().all(|bytes| *bytes == 0) {
             self.traffic.retrieved.clear();
         }
-        let mut buckets = self.shared.sources.iter().filter_map(|source| Objects::behind(&*source.backend));
+        let mut buckets = self.pass.sources.iter().filter_map(|source| Objects::behind(&*source.backend));
         Traffic { has_classes: buckets.any(Objects::has_listed_classes), ..self.traffic }
     }
 
     fn in_parts(&self, row: &Listed) -> Payload {
-        Payload::of_file(row.size(), self.shared.part_size(row.size()))
+        Payload::of_file(row.size(), self.pass.part_size(row.size()))
     }
 
     /// The file is read at the source.
@@ -45,7 +45,7 @@ impl<'a> Estimate<'a> {
 
     /// The source must restore the file before it can be read.
     pub(crate) fn archived(&mut self, row: &Listed) {
-        self.traffic.archived.resize(self.shared.sources.len(), Payload::default());
+        self.traffic.archived.resize(self.pass.sources.len(), Payload::default());
         if let Some(source) = self.traffic.archived.get_mut(row.mount) {
             *source += Payload { bytes: row.size(), requests: 1 };
         }
@@ -53,8 +53,7 @@ impl<'a> Estimate<'a> {
 
     /// The target's file is read.
     pub(crate) fn compare(&mut self, row: &Listed) {
-        self.traffic.compared +=
-            Payload { bytes: row.size(), requests: row.size().div_ceil(self.shared.job.part_size) };
+        self.traffic.compared += Payload { bytes: row.size(), requests: row.size().div_ceil(self.pass.job.part_size) };
     }
 
     /// The target has the contents under another name.
@@ -64,7 +63,7 @@ impl<'a> Estimate<'a> {
 
     /// The previous copy has the file. That saves the transfer only if the target can copy from there.
     pub(crate) fn take_from_previous(&mut self, row: &Listed) {
-        let Shared { target, previous, .. } = self.shared;
+        let Pass { target, previous, .. } = self.pass;
         if target.capabilities().is_local || previous.as_ref().is_some_and(|it| target.copies_from(&*it.backend)) {
             self.reuse(row);
         } else {
@@ -74,11 +73,11 @@ impl<'a> Estimate<'a> {
 
     /// The file goes from the source to the target.
     pub(crate) fn transfer(&mut self, row: &Listed) {
-        let (Shared { job, sources, target, .. }, file) = (self.shared, self.in_parts(row));
+        let (Pass { job, sources, target, .. }, file) = (self.pass, self.in_parts(row));
         let is_same_store = || sources.get(row.mount).is_some_and(|source| target.copies_from(&*source.backend));
         if row.entry.digest().is_some() && !job.mode.is_in_place() && is_same_store() {
             self.traffic.copied += Payload { requests: 1, ..file };
-        } else if self.shared.proving_store(row).is_some() {
+        } else if self.pass.proving_store(row).is_some() {
             self.traffic.copied += file;
         } else {
             self.read(row);

@@ -16,41 +16,40 @@ use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use crate::TransferError;
 use crate::backend::skipped::{self, NOT_UTF8};
 use crate::copy::job::Mode;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::listing::Listed;
 
 /// Plans the removal of the entries that an exact mirror loses, and reports the others that are somebody else's.
 pub(crate) fn plan(
-    shared: &Shared,
+    pass: &Pass,
     retained: &Retained<'_>,
     in_tables: &ForeignInTables<'_>,
     changes: &mut Changes,
 ) -> Result<(), TransferError> {
-    let Shared { job, listing, .. } = shared;
+    let Pass { job, listing, .. } = pass;
     // A check knows only the version, so it cannot tell whose a key outside of it is.
-    if !job.mode.is_in_place() || (job.mode == Mode::Check && shared.target.keeps_attributes()) {
+    if !job.mode.is_in_place() || (job.mode == Mode::Check && pass.target.keeps_attributes()) {
         return Ok(());
     }
-    shared.at_target.for_each_reported(|entry| {
+    pass.at_target.for_each_reported(|entry| {
         let name = &entry.path;
         // The source may have such an entry too. It then stays left out, since nobody has compared the two.
         if entry.reason != FileReason::Unsupported
             || listing.reason_of(name)?.is_some()
             || (job.is_volume && name == LOST_AND_FOUND)
-            || verbatim::is_recorded(shared, name)?
+            || verbatim::is_recorded(pass, name)?
         {
             return Ok(());
         }
-        let row = shared.listing.entry_named(name)?;
+        let row = pass.listing.entry_named(name)?;
         let filtered_name = skipped::name_for_filters(&entry);
         if retained.excludes_key(&filtered_name) {
             return Ok(());
         }
-        if job.mode.is_exact() && !in_tables.exempts_key(&filtered_name) && is_removable(shared, &entry, row.as_ref())?
-        {
+        if job.mode.is_exact() && !in_tables.exempts_key(&filtered_name) && is_removable(pass, &entry, row.as_ref())? {
             changes.removed_foreign += 1;
-            plan_removal(shared, &entry, row.as_ref())
+            plan_removal(pass, &entry, row.as_ref())
         } else if row.is_none() {
             listing.report(&ReportedFile::new(name, FileReason::Foreign, FOREIGN))
         } else {
@@ -65,73 +64,73 @@ fn directories_around(name: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Whether the source certainly lacks an entry, and the target can remove it. The source has `row` under its name.
-fn is_removable(shared: &Shared, entry: &ReportedFile, row: Option<&Listed>) -> Result<bool, TransferError> {
-    let capabilities = shared.target.capabilities();
+fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<bool, TransferError> {
+    let capabilities = pass.target.capabilities();
     let can_name = if capabilities.has_directories() {
         skipped::is_special_file(entry) || (entry.message == NOT_UTF8 && capabilities.is_local)
     } else {
         // A version does not say which other keys its source has.
-        shared.job.source_root.is_none()
+        pass.job.source_root.is_none()
     };
     // A file of the source takes the entry's place anyway, and a marker stands for the source's directory.
     let is_replaced = row.is_some_and(|row| !row.entry.is_directory());
     let marked =
-        entry.path.strip_suffix('/').map(|directory| shared.listing.entry_named(directory)).transpose()?.flatten();
+        entry.path.strip_suffix('/').map(|directory| pass.listing.entry_named(directory)).transpose()?.flatten();
     if !can_name || is_replaced || marked.is_some() {
         return Ok(false);
     }
     for directory in directories_around(&entry.path) {
         let is_unknown = |reason: FileReason| reason.is_failure() || reason == FileReason::Unsupported;
-        if shared.listing.reason_of(directory)?.is_some_and(is_unknown) {
+        if pass.listing.reason_of(directory)?.is_some_and(is_unknown) {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-fn plan_removal(shared: &Shared, entry: &ReportedFile, row: Option<&Listed>) -> Result<(), TransferError> {
+fn plan_removal(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<(), TransferError> {
     let mut is_in_the_way = false;
     // In a bucket, no key keeps another from being written.
-    if shared.target.capabilities().has_directories() {
+    if pass.target.capabilities().has_directories() {
         if let Some(directory) = row {
-            shared.steps.add_obstacle(&directory.path)?;
+            pass.steps.add_obstacle(&directory.path)?;
             is_in_the_way = true;
         }
         for directory in directories_around(&entry.path) {
-            is_in_the_way |= shared.listing.entry_named(directory)?.is_some_and(|row| !row.entry.is_directory());
+            is_in_the_way |= pass.listing.entry_named(directory)?.is_some_and(|row| !row.entry.is_directory());
         }
     }
-    shared.steps.remove_unlisted(entry, is_in_the_way)?;
-    if shared.job.dry_run {
-        shared.listing.report(&ReportedFile::new(&entry.path, FileReason::Removed, REMOVED))?;
+    pass.steps.remove_unlisted(entry, is_in_the_way)?;
+    if pass.job.dry_run {
+        pass.listing.report(&ReportedFile::new(&entry.path, FileReason::Removed, REMOVED))?;
     }
     Ok(())
 }
 
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
-pub(crate) async fn remove(shared: &Arc<Shared>, early: bool) -> Result<(), TransferError> {
-    let mut page = shared.steps.unlisted(early, "")?;
+pub(crate) async fn remove(pass: &Arc<Pass>, early: bool) -> Result<(), TransferError> {
+    let mut page = pass.steps.unlisted(early, "")?;
     while let Some(last) = page.last() {
-        let removals: Vec<_> = page.iter().map(|entry| remove_one(shared, entry)).collect();
-        stream::iter(removals).buffer_unordered(shared.job.streams).try_collect::<()>().await?;
-        page = shared.steps.unlisted(early, &last.path)?;
+        let removals: Vec<_> = page.iter().map(|entry| remove_one(pass, entry)).collect();
+        stream::iter(removals).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
+        page = pass.steps.unlisted(early, &last.path)?;
     }
     Ok(())
 }
 
-async fn remove_one(shared: &Shared, entry: &ReportedFile) -> Result<(), TransferError> {
-    let (reason, message) = match shared.target.remove_unlisted(entry).await {
+async fn remove_one(pass: &Pass, entry: &ReportedFile) -> Result<(), TransferError> {
+    let (reason, message) = match pass.target.remove_unlisted(entry).await {
         Ok(()) => {
-            shared.tally().removed_foreign += 1;
-            shared.at_target.withdraw_report(&entry.path, &entry.message)?;
+            pass.tally().removed_foreign += 1;
+            pass.at_target.withdraw_report(&entry.path, &entry.message)?;
             (FileReason::Removed, REMOVED.to_owned())
         }
         Err(error) if error.is_transient() => return Err(error),
         Err(error) => (FileReason::Foreign, format!("{REMOVED}, but it cannot be removed: {}", chain(&error))),
     };
     // A directory of the source may have this name, and then the row that it has says more.
-    if shared.listing.reason_of(&entry.path)?.is_none() {
-        shared.listing.report(&ReportedFile::new(&entry.path, reason, message))?;
+    if pass.listing.reason_of(&entry.path)?.is_none() {
+        pass.listing.report(&ReportedFile::new(&entry.path, reason, message))?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use serde::Deserialize;
 
 use crate::TransferError;
 use crate::copy::remove;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;
 use crate::copy::state::tables::for_rows_below;
 use crate::records::listing::Listed;
@@ -36,8 +36,8 @@ struct Losing {
 }
 
 /// If a plan would remove too many files, stops counting the removals that are routine maintenance of tables.
-pub(crate) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Result<(), TransferError> {
-    let Some(rules) = shared.job.mode.rules() else { return Ok(()) };
+pub(crate) async fn excuse(pass: &Arc<Pass>, planned: &mut Changes) -> Result<(), TransferError> {
+    let Some(rules) = pass.job.mode.rules() else { return Ok(()) };
     let removes_too_many = |plan: &Changes| {
         matches!(rules.refusal(plan), Some(Refusal::TooManyDeletions | Refusal::TooManyRecentDeletions))
     };
@@ -45,14 +45,14 @@ pub(crate) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Resul
         return Ok(());
     }
     if rules.max_delete.is_none() {
-        planned.vacuumed += shared.blocking(foreign_in_tables).await?;
+        planned.vacuumed += pass.blocking(foreign_in_tables).await?;
     }
     let mut doubtful = Vec::new();
-    for table in shared.blocking(losing_tables).await? {
-        let evidence = if rules.max_delete.is_none() { Some(evidence(shared, &table).await?) } else { None };
+    for table in pass.blocking(losing_tables).await? {
+        let evidence = if rules.max_delete.is_none() { Some(evidence(pass, &table).await?) } else { None };
         for there in table.removals {
             match &evidence {
-                _ if shared.steps.owner(&there.path)? == Owner::Other => {}
+                _ if pass.steps.owner(&there.path)? == Owner::Other => {}
                 Some(evidence) if evidence.is_routine(&there.path) => planned.vacuumed += 1,
                 _ => doubtful.push(there.path),
             }
@@ -61,7 +61,7 @@ pub(crate) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Resul
     let count = doubtful.len() as u64;
     let without = Changes { removed: planned.removed.saturating_sub(count), doubtful: count, ..*planned };
     if rules.defers_doubtful && removes_too_many(planned) && !removes_too_many(&without) {
-        shared.blocking(move |shared| doubtful.iter().try_for_each(|path| defer(shared, path))).await?;
+        pass.blocking(move |pass| doubtful.iter().try_for_each(|path| defer(pass, path))).await?;
         *planned = without;
     }
     Ok(())
@@ -69,35 +69,35 @@ pub(crate) async fn excuse(shared: &Arc<Shared>, planned: &mut Changes) -> Resul
 
 /// Counts the foreign files that the pass removes from the source's tables. They are often most of a table, as after an undo,
 /// and the option `deleteForeign` is the consent to their removal.
-fn foreign_in_tables(shared: &Shared) -> Result<u64, TransferError> {
+fn foreign_in_tables(pass: &Pass) -> Result<u64, TransferError> {
     let mut count = 0;
     for early in [true, false] {
-        remove::for_files(shared, early, |there| {
-            let is_in_table = shared.source_tables.around(&there.path).next().is_some();
-            count += u64::from(is_in_table && shared.steps.owner(&there.path)? == Owner::Other);
+        remove::for_files(pass, early, |there| {
+            let is_in_table = pass.source_tables.around(&there.path).next().is_some();
+            count += u64::from(is_in_table && pass.steps.owner(&there.path)? == Owner::Other);
             Ok(())
         })?;
     }
     Ok(count)
 }
 
-fn defer(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
-    if shared.listing.reported(path)? == Some(FileReason::Removed) {
-        shared.listing.clear_report(path)?;
+fn defer(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
+    if pass.listing.reported(path)? == Some(FileReason::Removed) {
+        pass.listing.clear_report(path)?;
     }
-    shared.steps.keep(path)
+    pass.steps.keep(path)
 }
 
 /// Finds the tables that lose files. Tables that lose their newest commit are left out, because no vacuum removes that
 /// commit.
-fn losing_tables(shared: &Shared) -> Result<Vec<Losing>, TransferError> {
-    let (tables, mut removals) = (&shared.source_tables, BTreeMap::<_, Vec<_>>::new());
+fn losing_tables(pass: &Pass) -> Result<Vec<Losing>, TransferError> {
+    let (tables, mut removals) = (&pass.source_tables, BTreeMap::<_, Vec<_>>::new());
     if tables.is_empty() {
         return Ok(Vec::new());
     }
-    remove::for_files(shared, false, |there| {
+    remove::for_files(pass, false, |there| {
         if let Some(table) = tables.versioned_around(&there.path)
-            && shared.steps.is_counted_loss(&there.path)?
+            && pass.steps.is_counted_loss(&there.path)?
         {
             removals.entry(table.clone()).or_default().push(there);
         }
@@ -106,7 +106,7 @@ fn losing_tables(shared: &Shared) -> Result<Vec<Losing>, TransferError> {
     let mut losing = Vec::new();
     for (table, removals) in removals {
         let mut commits = Vec::new();
-        for_rows_below(&shared.listing, std::slice::from_ref(&table), |row| {
+        for_rows_below(&pass.listing, std::slice::from_ref(&table), |row| {
             commits.extend(
                 tables.commit(&row).filter(|it| it.table == table && it.role != Role::Marker).map(|it| (row, it)),
             );
@@ -151,18 +151,18 @@ impl Evidence {
     }
 }
 
-async fn evidence(shared: &Shared, table: &Losing) -> Result<Evidence, TransferError> {
+async fn evidence(pass: &Pass, table: &Losing) -> Result<Evidence, TransferError> {
     let snapshot = table.commits.iter().find(|(_, commit)| matches!(commit.role, Role::Snapshot(_)));
     let data = match (table.commits[0].1.format.name, snapshot) {
         (DELTA, _) => {
             let logs = table.commits.iter().filter(|(_, it)| matches!(it.role, Role::Log(_))).map(|(row, _)| row);
             let mut room = MAX_BYTES;
             let fits = |row: &&Listed| room.checked_sub(row.size()).map(|left| room = left).is_some();
-            let reads: Vec<_> = logs.take(MAX_COMMITS).take_while(fits).map(|row| read(shared, row)).collect();
+            let reads: Vec<_> = logs.take(MAX_COMMITS).take_while(fits).map(|row| read(pass, row)).collect();
             let logs: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
             Data::Removed(removed_by(logs.iter().rev().flatten()))
         }
-        (LANCE, Some((row, _))) if row.size() <= MAX_BYTES => match read(shared, row).await? {
+        (LANCE, Some((row, _))) if row.size() <= MAX_BYTES => match read(pass, row).await? {
             Some(manifest) => Data::Needed(named_in(&manifest, &table.removals)),
             None => Data::Unknown,
         },
@@ -172,11 +172,11 @@ async fn evidence(shared: &Shared, table: &Losing) -> Result<Evidence, TransferE
 }
 
 /// Reads a commit file. Returns `None` if it cannot be read, in which case it excuses no removal.
-async fn read(shared: &Shared, row: &Listed) -> Result<Option<Bytes>, TransferError> {
+async fn read(pass: &Pass, row: &Listed) -> Result<Option<Bytes>, TransferError> {
     if row.mount == Listed::NOWHERE {
         return Ok(None);
     }
-    let (backend, path) = shared.source(row);
+    let (backend, path) = pass.source(row);
     match backend.read(&path, None, 0, row.size()).await {
         Err(error) if error.is_transient() => Err(error),
         read => Ok(read.ok()),

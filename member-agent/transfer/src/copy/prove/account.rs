@@ -12,7 +12,7 @@ use crate::TransferError;
 use crate::backend::{raw_keys, skipped};
 use crate::copy::job::CopyReport;
 use crate::copy::plan::retained::{FOREIGN, LOST_AND_FOUND, Retained};
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, Listing};
@@ -21,16 +21,12 @@ const EXCLUDED: &str = "the filter excludes it, so it stays at the target as it 
 const RETAINED: &str = "it has left the source, and was not removed from the target";
 
 /// Counts and reports the entries that only the target has. They are all among the `unsettled` paths.
-pub(crate) fn begin(
-    shared: &Shared,
-    at_target: &Listing,
-    unsettled: &[RelativePath],
-) -> Result<Account, TransferError> {
-    report_losses(shared)?;
+pub(crate) fn begin(pass: &Pass, at_target: &Listing, unsettled: &[RelativePath]) -> Result<Account, TransferError> {
+    report_losses(pass)?;
     let account = Account { target: at_target.sums()?.files, ..Account::default() };
-    let mut extras = Extras { shared, at_target, filters: Retained::new(shared)?, enclosing: Vec::new(), account };
+    let mut extras = Extras { pass, at_target, filters: Retained::new(pass)?, enclosing: Vec::new(), account };
     let scope = Scope::around(unsettled);
-    let mut wanted = scope.rows(&shared.listing);
+    let mut wanted = scope.rows(&pass.listing);
     let mut found = scope.rows(at_target);
     while let Some(there) = found.next()? {
         let row = wanted.seek(&there.path)?;
@@ -42,19 +38,19 @@ pub(crate) fn begin(
 
 /// Counts the source's entries, and gives the report its account.
 pub(crate) fn finish(
-    shared: &Shared,
+    pass: &Pass,
     at_target: &Listing,
     mut account: Account,
     report: CopyReport,
 ) -> Result<CopyReport, TransferError> {
-    account.source = shared.listing.sums()?.files;
+    account.source = pass.listing.sums()?.files;
     account.equal = account.source;
-    shared.listing.for_each_reported(|file| {
+    pass.listing.for_each_reported(|file| {
         let class = Class::of(file.reason);
         if !class.is_lacking() {
             return Ok(());
         }
-        let row = shared.listing.entry_named(&file.path)?;
+        let row = pass.listing.entry_named(&file.path)?;
         let there = at_target.entry_named(&file.path)?;
         if is_refused_removal(file.reason, row.as_ref(), there.as_ref()) {
             return Ok(());
@@ -78,9 +74,9 @@ pub(crate) fn finish(
     })?;
     account.lost_attributes = report.files.count(FileReason::MetadataDropped);
     account.record(&report.changes);
-    if report.stopped_by.is_some() || !shared.job.mode.is_in_place() {
+    if report.stopped_by.is_some() || !pass.job.mode.is_in_place() {
         // The removals in such a report were only planned, or are those since the previous copy.
-        account.removed = shared.tally().all_removed();
+        account.removed = pass.tally().all_removed();
     }
     if !account.adds_up() {
         tracing::warn!(?account, "the account of a copy does not add up to its listings");
@@ -89,17 +85,17 @@ pub(crate) fn finish(
 }
 
 /// Adds the attributes that files have lost in earlier runs and passes to the report.
-pub(crate) fn report_losses(shared: &Shared) -> Result<(), TransferError> {
+pub(crate) fn report_losses(pass: &Pass) -> Result<(), TransferError> {
     let mut after = None;
     loop {
-        let page = shared.journal.losses(&shared.job.id, after.as_ref())?;
+        let page = pass.journal.losses(&pass.job.id, after.as_ref())?;
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
         for (path, message) in page {
             // A plan's row says that the file would be written again, which may mend it.
-            let is_planned = shared.job.dry_run && shared.listing.reported(&path)?.is_some();
-            if !is_planned && shared.listing.get(&path)?.is_some() {
-                shared.report(&path, FileReason::MetadataDropped, &message)?;
+            let is_planned = pass.job.dry_run && pass.listing.reported(&path)?.is_some();
+            if !is_planned && pass.listing.get(&path)?.is_some() {
+                pass.report(&path, FileReason::MetadataDropped, &message)?;
             }
         }
     }
@@ -112,7 +108,7 @@ fn is_refused_removal(reason: FileReason, row: Option<&Listed>, there: Option<&L
 
 /// Classifies the entries that only the target has. It must be given them in path order.
 struct Extras<'a> {
-    shared: &'a Shared,
+    pass: &'a Pass,
     at_target: &'a Listing,
     filters: Retained<'a>,
     /// The directories around the next entry that have a row in the report, outermost first.
@@ -123,7 +119,7 @@ struct Extras<'a> {
 impl Extras<'_> {
     /// Counts an entry of the target unless it is accounted for at the source, which has `row` at its path.
     fn add(&mut self, there: &Listed, row: Option<&Listed>) -> Result<(), TransferError> {
-        let Shared { job, listing, .. } = self.shared;
+        let Pass { job, listing, .. } = self.pass;
         let path = &there.path;
         let is_directory = there.entry.is_directory();
         self.enclosing.retain(|(directory, _)| path.strip_prefix(directory).is_some());
@@ -131,7 +127,7 @@ impl Extras<'_> {
         let is_lacking = own_row
             .is_some_and(|reason| Class::of(reason).is_lacking() && !is_refused_removal(reason, row, Some(there)))
             || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
-            || verbatim::is_copy_of_failed_file(self.shared, path)?;
+            || verbatim::is_copy_of_failed_file(self.pass, path)?;
         if is_lacking || row.is_some_and(|row| row.entry.is_directory() == is_directory) {
             // What the source has in such a directory is unknown, unless only an object of the same name is left out.
             let hides_entries =
@@ -142,7 +138,7 @@ impl Extras<'_> {
         if is_directory && job.is_volume && path.as_str() == LOST_AND_FOUND {
             return Ok(());
         }
-        if verbatim::stands_for_directory(self.shared, path)? && !self.filters.is_excluded(there) {
+        if verbatim::stands_for_directory(self.pass, path)? && !self.filters.is_excluded(there) {
             self.account.target -= 1;
             return Ok(());
         }
@@ -159,7 +155,7 @@ impl Extras<'_> {
         let needs_row =
             own_row.is_none() && !(has_children && reason == FileReason::Foreign) && !self.is_covered(path, reason)?;
         if needs_row {
-            self.shared.report(path, reason, message)?;
+            self.pass.report(path, reason, message)?;
         }
         if has_children && (needs_row || own_row == Some(reason)) {
             self.enclosing.push((path.clone(), reason));
@@ -171,7 +167,7 @@ impl Extras<'_> {
     fn is_covered(&self, path: &RelativePath, reason: FileReason) -> Result<bool, TransferError> {
         // A marker is listed apart from its directory.
         for directory in std::iter::successors(raw_keys::marked_directory(path), RelativePath::parent) {
-            if let Some(above) = self.shared.listing.reported(&directory)? {
+            if let Some(above) = self.pass.listing.reported(&directory)? {
                 return Ok(above == reason);
             }
         }
@@ -184,7 +180,7 @@ impl Extras<'_> {
         there: &Listed,
         own_row: Option<FileReason>,
     ) -> Result<(FileReason, &'static str), TransferError> {
-        let Shared { job, journal, .. } = self.shared;
+        let Pass { job, journal, .. } = self.pass;
         if own_row == Some(FileReason::Foreign) {
             return Ok((FileReason::Foreign, FOREIGN));
         }
@@ -193,7 +189,7 @@ impl Extras<'_> {
         }
         let is_recorded = journal.done_file(&job.id, &there.path)?.is_some()
             || journal.has_intent(&job.id, &there.path)?
-            || verbatim::is_own_marker(self.shared, there)?;
+            || verbatim::is_own_marker(self.pass, there)?;
         Ok(if is_recorded { (FileReason::Retained, RETAINED) } else { (FileReason::Foreign, FOREIGN) })
     }
 
@@ -201,25 +197,25 @@ impl Extras<'_> {
     fn add_unlisted(&mut self, file: &ReportedFile) -> Result<(), TransferError> {
         // The row may be older than the pass, which has written a file in its place.
         let is_replaced = self.at_target.entry_named(&file.path)?.is_some_and(|there| !there.entry.is_directory());
-        let is_volumes_own = self.shared.job.is_volume && file.path == LOST_AND_FOUND;
+        let is_volumes_own = self.pass.job.is_volume && file.path == LOST_AND_FOUND;
         if file.reason != FileReason::Unsupported || is_replaced || is_volumes_own {
             return Ok(());
         }
         self.account.target += 1;
-        let own_row = self.shared.listing.reason_of(&file.path)?;
+        let own_row = self.pass.listing.reason_of(&file.path)?;
         if own_row.is_some_and(|reason| Class::of(reason).is_lacking()) {
             return Ok(());
         }
         let (reason, message) = if self.filters.excludes_key(&skipped::name_for_filters(file)) {
             (FileReason::Excluded, EXCLUDED)
-        } else if verbatim::is_recorded(self.shared, &file.path)? {
+        } else if verbatim::is_recorded(self.pass, &file.path)? {
             (FileReason::Retained, RETAINED)
         } else {
             (FileReason::Foreign, FOREIGN)
         };
         self.account.add(Class::of(reason), 1);
         if own_row.is_none() {
-            self.shared.listing.report(&ReportedFile::new(&file.path, reason, message))?;
+            self.pass.listing.report(&ReportedFile::new(&file.path, reason, message))?;
         }
         Ok(())
     }

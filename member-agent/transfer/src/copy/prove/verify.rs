@@ -9,7 +9,7 @@ use fluvial_base::manifest::{Built, Edit, Entry, RelativePath, Root, TreeBuilder
 use crate::TransferError;
 use crate::backend::raw_keys;
 use crate::copy::list::last_pass;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::write::directories::{OWNER, final_mode};
 use crate::error::NAMED_PATHS;
 use crate::records::listing::scope::{MAX_CHANGES, Scope};
@@ -27,12 +27,12 @@ pub(crate) struct Verified {
 
 /// Builds the manifest of the target. A file that differs from what was written fails a new copy, and is reported for a
 /// mirror.
-pub(crate) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) -> Result<Verified, TransferError> {
-    let (blocks, scope) = (&shared.blocks, Scope::of(&shared.listing, at_target)?);
-    if let (Some(last), Scope::Only(paths)) = (shared.last_pass, &scope) {
+pub(crate) fn manifest(pass: &Pass, at_target: &Listing, is_complete: bool) -> Result<Verified, TransferError> {
+    let (blocks, scope) = (&pass.blocks, Scope::of(&pass.listing, at_target)?);
+    if let (Some(last), Scope::Only(paths)) = (pass.last_pass, &scope) {
         let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
         let mut listed_edits = edits.clone();
-        let unsettled = compare(shared, at_target, &scope, is_complete, |path, entry, as_listed| {
+        let unsettled = compare(pass, at_target, &scope, is_complete, |path, entry, as_listed| {
             let at = paths.partition_point(|other| other < path);
             (edits[at].1, listed_edits[at].1) = (Some(entry), Some(as_listed));
             Ok(())
@@ -42,11 +42,11 @@ pub(crate) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) 
             return Ok(Verified { manifest, listed_root: listed.root, unsettled });
         }
     }
-    let is_patched_next = last_pass::is_wanted(shared)?;
+    let is_patched_next = last_pass::is_wanted(pass)?;
     blocks.in_batches(|put| {
         let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| put(bytes));
         let mut listed_tree = TreeBuilder::new(|_, bytes: Vec<u8>| if is_patched_next { put(bytes) } else { Ok(()) });
-        let unsettled = compare(shared, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
+        let unsettled = compare(pass, at_target, &Scope::All, is_complete, |path, entry, as_listed| {
             tree.push(path, entry).and_then(|()| listed_tree.push(path, as_listed)).map_err(built)
         })?;
         Ok(Verified {
@@ -60,35 +60,35 @@ pub(crate) fn manifest(shared: &Shared, at_target: &Listing, is_complete: bool) 
 /// Whether a real directory has the wanted mode. If the directory gets its final mode only at the commit, that mode is
 /// entered in the listing now.
 fn has_mode(
-    shared: &Shared,
+    pass: &Pass,
     at_target: &Listing,
     row: &Listed,
     there: &Listed,
     wanted: &Entry,
 ) -> Result<bool, TransferError> {
-    let (&Entry::Directory { mode }, true) = (wanted, shared.target.capabilities().has_directories()) else {
+    let (&Entry::Directory { mode }, true) = (wanted, pass.target.capabilities().has_directories()) else {
         return Ok(true);
     };
-    let entry = Entry::Directory { mode: final_mode(shared, mode) };
+    let entry = Entry::Directory { mode: final_mode(pass, mode) };
     if there.entry != entry
         && there.entry == (Entry::Directory { mode: mode | OWNER })
-        && shared.steps.writes.get(&there.path)?.is_some()
+        && pass.steps.writes.get(&there.path)?.is_some()
     {
         return at_target.put(&[Listed { entry, ..there.clone() }]).map(|()| true);
     }
-    Ok(there.entry == entry || shared.may_be_default_mode(row, mode))
+    Ok(there.entry == entry || pass.may_be_default_mode(row, mode))
 }
 
 /// Calls `verified` with each entry of the manifest, and with the entry that a scan would find for it. Returns the
 /// unsettled paths.
 fn compare(
-    shared: &Shared,
+    pass: &Pass,
     at_target: &Listing,
     scope: &Scope,
     is_complete: bool,
     mut verified: impl FnMut(&RelativePath, Entry, Entry) -> Result<(), TransferError>,
 ) -> Result<Vec<RelativePath>, TransferError> {
-    let Shared { job, journal, listing, .. } = shared;
+    let Pass { job, journal, listing, .. } = pass;
     let unsettled = RefCell::new(Vec::new());
     let check_again = |path: &RelativePath| {
         let mut unsettled = unsettled.borrow_mut();
@@ -109,13 +109,9 @@ fn compare(
                 paths.push(path);
             }
         } else if reason == FileReason::Missing && path.as_str().contains(|c: char| c == '\\' || c.is_control()) {
-            shared.report(
-                &path,
-                reason,
-                "the store has not kept this name: it does not list the file after writing it",
-            )?;
+            pass.report(&path, reason, "the store has not kept this name: it does not list the file after writing it")?;
         } else if reason != FileReason::Foreign {
-            shared.report(&path, reason, "somebody else changed it at the target during the pass")?;
+            pass.report(&path, reason, "somebody else changed it at the target during the pass")?;
         }
         Ok::<_, TransferError>(())
     };
@@ -134,7 +130,7 @@ fn compare(
         });
         match (&row, &done) {
             (Some(row), Some(done))
-                if shared.is_unchanged(row, done) && has_mode(shared, at_target, row, &there, &done.entry)? => {}
+                if pass.is_unchanged(row, done) && has_mode(pass, at_target, row, &there, &done.entry)? => {}
             _ => check_again(&there.path),
         }
         match done {
@@ -142,7 +138,7 @@ fn compare(
             Some(_) if raw_keys::is_raw(&there.path) => {}
             None if row.is_none() && raw_keys::marked_directory(&there.path).is_some() => {}
             Some(done) if row.is_some() || !is_complete => {
-                let as_listed = row.filter(|row| shared.has_listed_metadata(row)).map(|row| row.entry);
+                let as_listed = row.filter(|row| pass.has_listed_metadata(row)).map(|row| row.entry);
                 let as_listed = as_listed.unwrap_or_else(|| done.entry.without_digest());
                 verified(&there.path, done.entry, as_listed)?;
             }
@@ -155,7 +151,7 @@ fn compare(
     }
     if !(missing.is_empty() && extra.is_empty() && different.is_empty()) {
         return Err(TransferError::TargetMismatch {
-            backend: shared.target.name().to_owned(),
+            backend: pass.target.name().to_owned(),
             missing,
             extra,
             different,

@@ -10,7 +10,7 @@ use fluvial_base::causes::chain;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::RelativePath;
 
-use super::shared::Shared;
+use super::pass::Pass;
 use crate::backend::advice::ARCHIVED_CODE;
 use crate::backend::damage::blame_after;
 use crate::records::listing::Listed;
@@ -25,7 +25,7 @@ fn is_internal_error(error: &TransferError) -> bool {
     matches!(error, TransferError::Server { status: 500..=599, .. }) && error.is_transient() && !error.is_throttled()
 }
 
-impl Shared {
+impl Pass {
     /// Adds an error to the report if it concerns only this path. Any other error is returned.
     pub(crate) async fn report_refusal(&self, path: &RelativePath, error: TransferError) -> Result<(), TransferError> {
         if !self.job.reports_failures {

@@ -7,7 +7,7 @@ use fluvial_base::backends::{self, Authority, Backend, Writes};
 use fluvial_base::manifest::{DIRECTORY_MODE, Entry, File};
 use fluvial_base::modes::{self, FILE_MODE};
 
-use super::shared::Shared;
+use super::pass::Pass;
 use crate::TransferError;
 use crate::backend::Attributes;
 use crate::records::listing::Listed;
@@ -21,7 +21,7 @@ enum Stated {
     None,
 }
 
-impl Shared {
+impl Pass {
     /// Modes count as stated if the target takes the version's modes in any case.
     fn stated_modes(&self, row: &Listed) -> Stated {
         let keeps_modes = self.job.mode.is_in_place() && self.target.capabilities().has_directories();

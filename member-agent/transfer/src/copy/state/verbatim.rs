@@ -17,7 +17,7 @@ use fluvial_base::own_names::RAW_KEYS;
 use fluvial_base::transfer::{Changes, MirrorRules};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::shared::{Run, Shared};
+use super::pass::{Pass, Run};
 use crate::TransferError;
 use crate::backend::objects::Objects;
 use crate::backend::objects::key_shapes::Support;
@@ -43,74 +43,73 @@ pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
 }
 
 /// The target, if the pass copies raw keys.
-fn bucket(shared: &Shared) -> Option<&Objects> {
-    Objects::behind(&*shared.target).filter(|bucket| bucket.has_raw_keys())
+fn bucket(pass: &Pass) -> Option<&Objects> {
+    Objects::behind(&*pass.target).filter(|bucket| bucket.has_raw_keys())
 }
 
 /// Prepares the listings and the journal for the plan.
-pub(crate) async fn prepare(shared: &Arc<Shared>) -> Result<(), TransferError> {
-    let Some(target) = bucket(shared) else {
-        if shared.target.keeps_attributes() {
+pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    let Some(target) = bucket(pass) else {
+        if pass.target.keeps_attributes() {
             return Ok(());
         }
-        return shared.listing.excuse_typed_markers(&shared.sources).await;
+        return pass.listing.excuse_typed_markers(&pass.sources).await;
     };
-    if let Some(previous) = shared.previous.as_ref().and_then(|previous| Objects::behind(&*previous.backend)) {
+    if let Some(previous) = pass.previous.as_ref().and_then(|previous| Objects::behind(&*previous.backend)) {
         previous.allow_raw_keys();
     }
     // A kept listing was checked before, except where it has changed.
-    if let Some(mut changed) = shared.listing.changed(MAX_CHANGES)? {
+    if let Some(mut changed) = pass.listing.changed(MAX_CHANGES)? {
         changed.retain(|path| raw_keys::is_raw(path));
         let paths = changed.clone();
-        shared.blocking(move |shared| forget_if_gone(shared, paths)).await?;
-        let rows =
-            move |shared: &Shared| changed.iter().filter_map(|path| shared.listing.get(path).transpose()).collect();
-        admit(shared, target, shared.blocking(rows).await?).await?;
+        pass.blocking(move |pass| forget_if_gone(pass, paths)).await?;
+        let rows = move |pass: &Pass| changed.iter().filter_map(|path| pass.listing.get(path).transpose()).collect();
+        admit(pass, target, pass.blocking(rows).await?).await?;
     } else {
-        shared.blocking(forget_all_gone).await?;
-        let mut page = shared.listing.raw_page(None)?;
+        pass.blocking(forget_all_gone).await?;
+        let mut page = pass.listing.raw_page(None)?;
         while let Some(last) = page.last().map(|row| row.path.clone()) {
-            admit(shared, target, page).await?;
-            page = shared.listing.raw_page(Some(&last))?;
+            admit(pass, target, page).await?;
+            page = pass.listing.raw_page(Some(&last))?;
         }
     }
-    recognize_own(shared).await
+    recognize_own(pass).await
 }
 
 /// Forgets the copied keys among `paths` that neither end has any more. No step would, and a later check of the old source
 /// would report them as removed since the cutover.
-fn forget_if_gone(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+fn forget_if_gone(pass: &Pass, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let mut gone = Vec::new();
     for path in paths {
-        if shared.listing.get(&path)?.is_none() && shared.at_target.get(&path)?.is_none() {
+        if pass.listing.get(&path)?.is_none() && pass.at_target.get(&path)?.is_none() {
             gone.push(path);
         }
     }
-    if gone.is_empty() || shared.job.dry_run { Ok(()) } else { shared.journal.forget_files(&shared.job.id, &gone) }
+    if gone.is_empty() || pass.job.dry_run { Ok(()) } else { pass.journal.forget_files(&pass.job.id, &gone) }
 }
 
-fn forget_all_gone(shared: &Shared) -> Result<(), TransferError> {
-    let mut recorded = shared.journal.done_files_after(&shared.job.id, RelativePath::parse(RAW_KEYS).ok());
+fn forget_all_gone(pass: &Pass) -> Result<(), TransferError> {
+    let mut recorded = pass.journal.done_files_after(&pass.job.id, RelativePath::parse(RAW_KEYS).ok());
     let mut page = Vec::new();
     while let Some(done) = recorded.next()?.filter(|done| raw_keys::is_raw(&done.path)) {
         page.push(done.path);
         if page.len() == PAGE {
-            forget_if_gone(shared, std::mem::take(&mut page))?;
+            forget_if_gone(pass, std::mem::take(&mut page))?;
         }
     }
-    forget_if_gone(shared, page)
+    forget_if_gone(pass, page)
 }
 
 /// Leaves out the keys among `rows` that the target lacks and cannot have.
-async fn admit(shared: &Arc<Shared>, target: &Objects, rows: Vec<Listed>) -> Result<(), TransferError> {
-    let absent = shared.blocking(move |shared| {
-        let if_absent = |row: Listed| Ok(shared.at_target.get(&row.path)?.is_none().then_some(row));
+async fn admit(pass: &Arc<Pass>, target: &Objects, rows: Vec<Listed>) -> Result<(), TransferError> {
+    let absent = pass.blocking(move |pass| {
+        let if_absent = |row: Listed| Ok(pass.at_target.get(&row.path)?.is_none().then_some(row));
         rows.into_iter().filter_map(|row| if_absent(row).transpose()).collect::<Result<Vec<_>, _>>()
     });
     let mut decided = Vec::new();
     for row in absent.await? {
-        let mut support = target.support_of(&row.path, row.size(), !shared.job.dry_run).await?;
-        let (source, path) = shared.source(&row);
+        let mut support = target.support_of(&row.path, row.size(), !pass.job.dry_run).await?;
+        let (source, path) = pass.source(&row);
         if let Some(source) = Objects::behind(&**source).filter(|_| support == Support::Kept)
             && let Some(why) = source.why_unreachable(&path).await
         {
@@ -118,19 +117,19 @@ async fn admit(shared: &Arc<Shared>, target: &Objects, rows: Vec<Listed>) -> Res
         }
         decided.push((row.path, support));
     }
-    let apply = move |shared: &Shared| {
+    let apply = move |pass: &Pass| {
         decided.iter().try_for_each(|(path, support)| match support {
-            Support::Kept => follow_shadowed(shared, path),
-            Support::AsDirectory => shared.listing.remove(path),
-            Support::Refused(why) => shared.listing.leave_out_raw(path, why),
+            Support::Kept => follow_shadowed(pass, path),
+            Support::AsDirectory => pass.listing.remove(path),
+            Support::Refused(why) => pass.listing.leave_out_raw(path, why),
         })
     };
-    shared.blocking(apply).await
+    pass.blocking(apply).await
 }
 
 /// Leaves out a new raw key whose write has failed for its name. Returns any other error.
 pub(crate) fn leave_out_if_refused(
-    shared: &Shared,
+    pass: &Pass,
     path: &RelativePath,
     error: TransferError,
 ) -> Result<Option<TransferError>, TransferError> {
@@ -141,15 +140,15 @@ pub(crate) fn leave_out_if_refused(
         }
         _ => false,
     };
-    if !is_about_name || !raw_keys::is_raw(path) || shared.at_target.get(path)?.is_some() {
+    if !is_about_name || !raw_keys::is_raw(path) || pass.at_target.get(path)?.is_some() {
         return Ok(Some(error));
     }
-    shared.listing.leave_out_raw(path, &format!("the target refuses this key: {}", chain(&error))).map(|()| None)
+    pass.listing.leave_out_raw(path, &format!("the target refuses this key: {}", chain(&error))).map(|()| None)
 }
 
 /// Enters the target's file `a` under the path of its raw key too, once the source has `a/b` beside it.
-fn follow_shadowed(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
-    let Shared { job, journal, at_target, .. } = shared;
+fn follow_shadowed(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
+    let Pass { job, journal, at_target, .. } = pass;
     let Some(name) = raw_keys::shadowed_path(path) else { return Ok(()) };
     let Some(there) = at_target.get(&name)?.filter(|there| !there.entry.is_directory()) else { return Ok(()) };
     at_target.put(&[Listed { path: path.clone(), ..there }])?;
@@ -163,37 +162,37 @@ fn follow_shadowed(shared: &Shared, path: &RelativePath) -> Result<(), TransferE
 }
 
 /// If the journal has not seen the mirror's last pass, claims the target's raw keys that have Fluvial's own metadata.
-async fn recognize_own(shared: &Arc<Shared>) -> Result<(), TransferError> {
-    let Shared { job, journal, .. } = &**shared;
+async fn recognize_own(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    let Pass { job, journal, .. } = &**pass;
     let Mode::Mirror { previous: previous @ Some(_), .. } = job.mode else { return Ok(()) };
     if journal.job(&job.id)?.is_some_and(|(_, recorded, _)| recorded == previous) && journal.has_progress(&job.id)? {
         return Ok(());
     }
-    let mut page = shared.at_target.raw_page(None)?;
+    let mut page = pass.at_target.raw_page(None)?;
     while let Some(last) = page.last() {
-        let lookups: Vec<_> = page.iter().map(|there| if_unrecorded_own(shared, &there.path)).collect();
+        let lookups: Vec<_> = page.iter().map(|there| if_unrecorded_own(pass, &there.path)).collect();
         let own: Vec<_> = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS).try_collect().await?;
         let own: Vec<_> = own.into_iter().flatten().collect();
-        shared.blocking(move |shared| shared.journal.record_intents(&shared.job.id, &own)).await?;
-        page = shared.at_target.raw_page(Some(&last.path))?;
+        pass.blocking(move |pass| pass.journal.record_intents(&pass.job.id, &own)).await?;
+        page = pass.at_target.raw_page(Some(&last.path))?;
     }
     Ok(())
 }
 
-async fn if_unrecorded_own(shared: &Shared, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
-    if shared.journal.done_file(&shared.job.id, path)?.is_some() {
+async fn if_unrecorded_own(pass: &Pass, path: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+    if pass.journal.done_file(&pass.job.id, path)?.is_some() {
         return Ok(None);
     }
-    match shared.target.written_as(path).await {
+    match pass.target.written_as(path).await {
         Err(error) if error.is_transient() => Err(error),
         written => Ok(written.ok().flatten().map(|_| path.clone())),
     }
 }
 
 /// Whether an entry of the target that the source's listing lacks, or has as another kind, is to be left alone.
-pub(crate) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferError> {
-    let Shared { job, journal, listing, .. } = shared;
-    if bucket(shared).is_none() || there.entry.is_directory() {
+pub(crate) fn stays(pass: &Pass, there: &Listed) -> Result<bool, TransferError> {
+    let Pass { job, journal, listing, .. } = pass;
+    if bucket(pass).is_none() || there.entry.is_directory() {
         return Ok(false);
     }
     if !raw_keys::is_raw(&there.path) {
@@ -204,11 +203,11 @@ pub(crate) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferErr
     }
     if let Some(name) = raw_keys::shadowed_path(&there.path) {
         // The source's object is a file of the tree again, and is written as such once the directory has gone.
-        return has_file(shared, &name);
+        return has_file(pass, &name);
     }
     let Some(directory) = raw_keys::marked_directory(&there.path) else { return Ok(false) };
     match listing.get(&directory)? {
-        Some(_) => stands_for_directory(shared, &there.path),
+        Some(_) => stands_for_directory(pass, &there.path),
         // Somebody else's directory is reported as a whole.
         None => Ok(job.mode.rules().is_some_and(|rules| !rules.delete_foreign)
             && journal.done_file(&job.id, &directory)?.is_none()
@@ -217,39 +216,39 @@ pub(crate) fn stays(shared: &Shared, there: &Listed) -> Result<bool, TransferErr
     }
 }
 
-fn has_file(shared: &Shared, name: &RelativePath) -> Result<bool, TransferError> {
-    Ok(shared.listing.get(name)?.is_some_and(|row| !row.entry.is_directory()))
+fn has_file(pass: &Pass, name: &RelativePath) -> Result<bool, TransferError> {
+    Ok(pass.listing.get(name)?.is_some_and(|row| !row.entry.is_directory()))
 }
 
 /// The raw keys of the target that become files of the tree, now that the entries at `removed` are gone. Until then the
 /// journal must know them as raw keys: a pass that keeps the directory would otherwise make them somebody else's.
-pub(crate) fn unshadowed(shared: &Shared, removed: &[RelativePath]) -> Result<Vec<RelativePath>, TransferError> {
+pub(crate) fn unshadowed(pass: &Pass, removed: &[RelativePath]) -> Result<Vec<RelativePath>, TransferError> {
     let mut keys = Vec::new();
-    for name in removed.iter().filter(|_| bucket(shared).is_some()) {
-        if has_file(shared, name)? {
-            keys.extend(shared.at_target.get_raw(name.as_str())?.map(|there| there.path));
+    for name in removed.iter().filter(|_| bucket(pass).is_some()) {
+        if has_file(pass, name)? {
+            keys.extend(pass.at_target.get_raw(name.as_str())?.map(|there| there.path));
         }
     }
     Ok(keys)
 }
 
 /// Whether a raw key of the target is the old copy of a source's file that could not be written beside a directory.
-pub(crate) fn is_copy_of_failed_file(shared: &Shared, path: &RelativePath) -> Result<bool, TransferError> {
+pub(crate) fn is_copy_of_failed_file(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
     let Some(name) = raw_keys::shadowed_path(path) else { return Ok(false) };
-    Ok(has_file(shared, &name)? && shared.listing.reported(&name)?.is_some_and(FileReason::is_failure))
+    Ok(has_file(pass, &name)? && pass.listing.reported(&name)?.is_some_and(FileReason::is_failure))
 }
 
 /// Whether a marker of the target stands for a directory that the source keeps in another way, such as a real directory.
-pub(crate) fn stands_for_directory(shared: &Shared, marker: &RelativePath) -> Result<bool, TransferError> {
+pub(crate) fn stands_for_directory(pass: &Pass, marker: &RelativePath) -> Result<bool, TransferError> {
     let Some(directory) = raw_keys::marked_directory(marker) else { return Ok(false) };
-    let Some(row) = shared.listing.get(&directory)?.filter(|row| row.entry.is_directory()) else { return Ok(false) };
-    Ok(!row.tag.0.is_empty() || row.entry != Entry::DIRECTORY || !shared.listing.has_children(&directory)?)
+    let Some(row) = pass.listing.get(&directory)?.filter(|row| row.entry.is_directory()) else { return Ok(false) };
+    Ok(!row.tag.0.is_empty() || row.entry != Entry::DIRECTORY || !pass.listing.has_children(&directory)?)
 }
 
 /// The source's file that cannot be written while the target has this marker.
-pub(crate) fn obstructed_file(shared: &Shared, marker: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
+pub(crate) fn obstructed_file(pass: &Pass, marker: &RelativePath) -> Result<Option<RelativePath>, TransferError> {
     for above in std::iter::successors(raw_keys::marked_directory(marker), RelativePath::parent) {
-        if shared.listing.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {
+        if pass.listing.get(&above)?.is_some_and(|row| !row.entry.is_directory()) {
             return Ok(Some(above));
         }
     }
@@ -258,110 +257,108 @@ pub(crate) fn obstructed_file(shared: &Shared, marker: &RelativePath) -> Result<
 
 /// Whether an empty marker that the journal does not know as a raw key belongs to the copy all the same: the source
 /// has it too, or a pass without raw keys has written it for a directory of the copy.
-pub(crate) fn is_own_marker(shared: &Shared, there: &Listed) -> Result<bool, TransferError> {
+pub(crate) fn is_own_marker(pass: &Pass, there: &Listed) -> Result<bool, TransferError> {
     let Some(directory) = raw_keys::marked_directory(&there.path).filter(|_| there.size() == 0) else {
         return Ok(false);
     };
-    if shared.listing.get(&there.path)?.is_some() {
+    if pass.listing.get(&there.path)?.is_some() {
         return Ok(true);
     }
-    let done = shared.journal.done_file(&shared.job.id, &directory)?;
+    let done = pass.journal.done_file(&pass.job.id, &directory)?;
     let Some(done) = done.filter(|done| done.entry.is_directory()) else { return Ok(false) };
-    Ok(shared.sources.is_empty()
+    Ok(pass.sources.is_empty()
         || !done.source_tag.0.is_empty()
         || done.entry != Entry::DIRECTORY
-        || !shared.at_target.has_children(&directory)?)
+        || !pass.at_target.has_children(&directory)?)
 }
 
 /// Whether a pass with raw keys has written this key, which the listing of the present pass leaves out.
-pub(crate) fn is_recorded(shared: &Shared, key: &str) -> Result<bool, TransferError> {
+pub(crate) fn is_recorded(pass: &Pass, key: &str) -> Result<bool, TransferError> {
     // The report of a listing has escaped the keys that begin with the reserved name.
     let Some(path) = raw_keys::path_of(raw_keys::key_of(key).as_deref().unwrap_or(key)) else { return Ok(false) };
-    Ok(shared.journal.done_file(&shared.job.id, &path)?.is_some() || shared.in_previous(&path)?.is_some())
+    Ok(pass.journal.done_file(&pass.job.id, &path)?.is_some() || pass.in_previous(&path)?.is_some())
 }
 
 /// Whether a directory's marker is written or removed as a raw key, so that its own step must make no request.
-pub(crate) fn handles_marker(shared: &Shared, directory: &RelativePath) -> Result<bool, TransferError> {
-    Ok(bucket(shared).is_some() && (shared.listing.has_marker(directory)? || shared.at_target.has_marker(directory)?))
+pub(crate) fn handles_marker(pass: &Pass, directory: &RelativePath) -> Result<bool, TransferError> {
+    Ok(bucket(pass).is_some() && (pass.listing.has_marker(directory)? || pass.at_target.has_marker(directory)?))
 }
 
 /// Whether a source's directory has a marker that this pass cannot copy, although its target could hold it.
-fn loses_marker(shared: &Shared, row: &Listed) -> bool {
-    let is_object = shared.sources.get(row.mount).is_some_and(|mount| mount.backend.source_detail() == Detail::Tags);
+fn loses_marker(pass: &Pass, row: &Listed) -> bool {
+    let is_object = pass.sources.get(row.mount).is_some_and(|mount| mount.backend.source_detail() == Detail::Tags);
     is_object
         && row.tag.is_revision()
-        && shared.job.mode != Mode::Check
-        && shared.target.keeps_attributes()
-        && (bucket(shared).is_none() || shared.job.source_root.is_some())
+        && pass.job.mode != Mode::Check
+        && pass.target.keeps_attributes()
+        && (bucket(pass).is_none() || pass.job.source_root.is_some())
 }
 
 /// Reports the marker of a source's directory that will be missing in a bucket.
-pub(crate) fn report_marker(shared: &Shared, row: &Listed, there: Option<&Listed>) -> Result<(), TransferError> {
-    if !loses_marker(shared, row)
-        || shared.listing.has_marker(&row.path)?
+pub(crate) fn report_marker(pass: &Pass, row: &Listed, there: Option<&Listed>) -> Result<(), TransferError> {
+    if !loses_marker(pass, row)
+        || pass.listing.has_marker(&row.path)?
         || row.entry != Entry::DIRECTORY
         || there.is_some_and(|there| !there.tag.0.is_empty())
-        || !shared.listing.has_children(&row.path)?
+        || !pass.listing.has_children(&row.path)?
     {
         return Ok(());
     }
-    shared.listing.report(&ReportedFile::new(format!("{}/", row.path), FileReason::Unsupported, MARKER_LEFT_OUT))
+    pass.listing.report(&ReportedFile::new(format!("{}/", row.path), FileReason::Unsupported, MARKER_LEFT_OUT))
 }
 
 /// Whether the target's marker of a directory with this mode must not be written anew: it is a raw key of this pass,
 /// or an earlier pass has copied it with its attributes.
-pub(crate) fn keeps_marker(shared: &Shared, directory: &RelativePath, mode: u32) -> Result<bool, TransferError> {
+pub(crate) fn keeps_marker(pass: &Pass, directory: &RelativePath, mode: u32) -> Result<bool, TransferError> {
     // The mode of a version's directory may have to be written into a marker that the target has.
-    if handles_marker(shared, directory)?
-        && (shared.job.source_root.is_none() || shared.listing.has_marker(directory)?)
-    {
+    if handles_marker(pass, directory)? && (pass.job.source_root.is_none() || pass.listing.has_marker(directory)?) {
         return Ok(true);
     }
-    let exists = shared.target.keeps_attributes()
-        && shared.at_target.get(directory)?.is_some_and(|there| there.entry.is_directory() && !there.tag.0.is_empty());
+    let exists = pass.target.keeps_attributes()
+        && pass.at_target.get(directory)?.is_some_and(|there| there.entry.is_directory() && !there.tag.0.is_empty());
     let Some(marker) = raw_keys::marker_of(directory).filter(|_| exists) else { return Ok(false) };
-    match shared.journal.done_file(&shared.job.id, &marker)? {
+    match pass.journal.done_file(&pass.job.id, &marker)? {
         Some(DoneFile { entry: Entry::File(file), .. }) if file.mode == mode => Ok(true),
         // The marker is about to lose its attributes, which its tag would not show to a later pass.
-        Some(_) => shared.journal.forget_files(&shared.job.id, &[marker]).map(|()| false),
+        Some(_) => pass.journal.forget_files(&pass.job.id, &[marker]).map(|()| false),
         None => Ok(false),
     }
 }
 
 /// Records that the step of a directory has written a plain marker in place of the source's.
-pub(crate) fn note_plain_marker(shared: &Shared, row: &Listed) -> Result<(), TransferError> {
+pub(crate) fn note_plain_marker(pass: &Pass, row: &Listed) -> Result<(), TransferError> {
     const WHY: &str = "through a relay, its marker is written without a content type, metadata or tags";
-    if !loses_marker(shared, row) {
+    if !loses_marker(pass, row) {
         return Ok(());
     }
-    shared.listing.withdraw_report(&format!("{}/", row.path), MARKER_LEFT_OUT)?;
-    if shared.source(row).0.as_relay().is_some() {
-        shared.report(&row.path, FileReason::MetadataDropped, WHY)?;
+    pass.listing.withdraw_report(&format!("{}/", row.path), MARKER_LEFT_OUT)?;
+    if pass.source(row).0.as_relay().is_some() {
+        pass.report(&row.path, FileReason::MetadataDropped, WHY)?;
     }
     Ok(())
 }
 
 /// Returns the plan without its markers if it removes too many files then. Markers that stay must not make the loss of
 /// most files look small.
-pub(crate) fn without_markers_if_refused(shared: &Shared, planned: Changes) -> Result<Changes, TransferError> {
-    let Some(rules) = shared.job.mode.rules().filter(|_| planned.removed > 0 && bucket(shared).is_some()) else {
+pub(crate) fn without_markers_if_refused(pass: &Pass, planned: Changes) -> Result<Changes, TransferError> {
+    let Some(rules) = pass.job.mode.rules().filter(|_| planned.removed > 0 && bucket(pass).is_some()) else {
         return Ok(planned);
     };
     let mut files = planned;
-    let mut staying = shared.listing.count_raw_in("entries", raw_keys::MARKER_END)?;
-    let removed = shared.steps.writes.count_raw_in(OWN_REMOVALS, raw_keys::MARKER_END)?;
+    let mut staying = pass.listing.count_raw_in("entries", raw_keys::MARKER_END)?;
+    let removed = pass.steps.writes.count_raw_in(OWN_REMOVALS, raw_keys::MARKER_END)?;
     let mut known = staying + removed;
-    let mut page = shared.steps.writes.raw_page(None)?;
+    let mut page = pass.steps.writes.raw_page(None)?;
     while let Some(last) = page.last() {
         for row in page.iter().filter(|row| row.path.as_str().ends_with(raw_keys::MARKER_END)) {
-            let is_there = shared.at_target.get(&row.path)?.is_some();
-            known -= u64::from(!is_there || shared.journal.done_file(&shared.job.id, &row.path)?.is_none());
+            let is_there = pass.at_target.get(&row.path)?.is_some();
+            known -= u64::from(!is_there || pass.journal.done_file(&pass.job.id, &row.path)?.is_none());
             if !is_there {
                 files.added = files.added.saturating_sub(1);
                 staying -= 1;
             }
         }
-        page = shared.steps.writes.raw_page(Some(&last.path))?;
+        page = pass.steps.writes.raw_page(Some(&last.path))?;
     }
     for count in [&mut files.unchanged, &mut files.compared, &mut files.changed] {
         let markers = staying.min(*count);

@@ -12,7 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::TransferError;
 use crate::backend::advice::ARCHIVED_CODE;
 use crate::backend::bucket::Restore;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::records::listing::{Listed, PAGE};
 
 /// How many days a restored object stays readable. An object that is not copied in that time must be restored, and paid
@@ -22,20 +22,20 @@ const BATCH_FILES: u64 = 1_000_000;
 const BATCH_BYTES: u64 = 10 << 40;
 const CONCURRENT_REQUESTS: usize = 32;
 
-pub(crate) async fn restore(shared: &Shared) -> Result<Restores, TransferError> {
+pub(crate) async fn restore(pass: &Pass) -> Result<Restores, TransferError> {
     let (mut restores, mut after) = (Restores::default(), String::new());
-    let Some(tier) = shared.job.restore else { return Ok(restores) };
+    let Some(tier) = pass.job.restore else { return Ok(restores) };
     loop {
-        let page = shared.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
+        let page = pass.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
         let Some(last) = page.last() else { return Ok(restores) };
         after.clone_from(&last.path);
         let mut rows = Vec::new();
         for path in page.iter().flat_map(|file| RelativePath::parse(&file.path)) {
-            rows.extend(shared.listing.get(&path)?);
+            rows.extend(pass.listing.get(&path)?);
         }
         let taken = fitting(&restores, rows.iter().map(Listed::size));
         restores.queued += (rows.len() - taken) as u64;
-        let requests: Vec<_> = rows[..taken].iter().map(|row| request(shared, row, tier)).collect();
+        let requests: Vec<_> = rows[..taken].iter().map(|row| request(pass, row, tier)).collect();
         let answers: Vec<_> = stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect().await?;
         for (row, answer) in rows.iter().zip(answers) {
             match answer {
@@ -63,9 +63,9 @@ fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
 }
 
 /// Asks the source to restore one object. Returns `None` if that is impossible, and adds the reason to the report.
-async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Option<Restore>, TransferError> {
-    let (source, path) = shared.source(row);
-    let is_repeated = shared.restored.has(&row.path);
+async fn request(pass: &Pass, row: &Listed, tier: RestoreTier) -> Result<Option<Restore>, TransferError> {
+    let (source, path) = pass.source(row);
+    let is_repeated = pass.restored.has(&row.path);
     let asked = source.as_bucket().map(|bucket| {
         if is_repeated { bucket.restore_again(&path, tier, DAYS) } else { bucket.restore(&path, tier, DAYS) }
     });
@@ -76,7 +76,7 @@ async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Opt
                 "it was archived again before it was copied; pause the lifecycle rule that archives it".to_owned()
             }
             Ok(state) => {
-                shared.restored.add(&row.path);
+                pass.restored.add(&row.path);
                 return Ok(Some(state));
             }
             // The object was deleted, so the next listing will not include it.
@@ -85,18 +85,17 @@ async fn request(shared: &Shared, row: &Listed, tier: RestoreTier) -> Result<Opt
             Err(error) => chain(&error),
         },
     };
-    shared
-        .report(&row.path, FileReason::Archived, &format!("it is archived, and cannot be restored: {why}"))
+    pass.report(&row.path, FileReason::Archived, &format!("it is archived, and cannot be restored: {why}"))
         .map(|()| None)
 }
 
 /// Adds advice to the error of a pass that writes into an archive class and must read its own objects back. Restoring
 /// objects would not help there.
-pub(crate) fn with_advice(shared: &Shared, mut error: TransferError) -> TransferError {
+pub(crate) fn with_advice(pass: &Pass, mut error: TransferError) -> TransferError {
     if let TransferError::Refused { backend, code, advice, .. } = &mut error
         && code.as_str() == ARCHIVED_CODE
-        && backend.as_str() == shared.target.name()
-        && shared.job.target.option("storage_class").is_some()
+        && backend.as_str() == pass.target.name()
+        && pass.job.target.option("storage_class").is_some()
     {
         *advice = "an archived object cannot be read back to verify it, or kept for a version; \
                    choose another storage class, and let a lifecycle rule archive the copy";

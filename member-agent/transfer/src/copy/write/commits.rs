@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::file::{record_intents, spawn_copies};
 use crate::TransferError;
 use crate::copy::remove;
-use crate::copy::state::shared::{Shared, settle_all};
+use crate::copy::state::pass::{Pass, settle_all};
 use crate::copy::state::steps::Owner;
 use crate::gate::Permit;
 use crate::records::listing::{Listed, PAGE, Rows};
@@ -39,8 +39,8 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
-    pub(crate) fn plan(shared: &Shared) -> Result<Self, TransferError> {
-        let Shared { job, tables, steps, .. } = shared;
+    pub(crate) fn plan(pass: &Pass) -> Result<Self, TransferError> {
+        let Pass { job, tables, steps, .. } = pass;
         if tables.is_empty() {
             return Ok(Self::default());
         }
@@ -55,17 +55,17 @@ impl Commits {
         while let Some(row) = rows.next()? {
             match tables.commit(&row) {
                 Some(commit) if commit.role == Role::Marker => {
-                    replaced.extend(outdated(shared, &row)?.map(|there| (there, commit.table.clone())));
+                    replaced.extend(outdated(pass, &row)?.map(|there| (there, commit.table.clone())));
                     markers.push((row.path, commit));
                 }
                 Some(commit) => versions.push((row.path, commit)),
                 None if row.entry.is_directory() || tables.around(&row.path).next().is_none() => {}
-                None if outdated(shared, &row)?.is_some() => losing.extend(holders(&row)),
+                None if outdated(pass, &row)?.is_some() => losing.extend(holders(&row)),
                 None => growing.extend(holders(&row)),
             }
         }
         growing.extend(losing.iter().cloned());
-        remove::for_files(shared, false, |there| {
+        remove::for_files(pass, false, |there| {
             match tables.commit(&there) {
                 Some(commit) if commit.role == Role::Marker => removed.push((there, commit.table)),
                 _ => losing.extend(holders(&there)),
@@ -76,12 +76,12 @@ impl Commits {
         replaced.retain(|(_, table)| losing.contains(table) && !job.mode.removes_nothing());
         removed.retain(|(_, table)| growing.contains(table) || removes_first);
         let needs_grace =
-            shared.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
+            pass.listing.tables()?.iter().any(|(table, format)| format != MARKED && losing.contains(table));
         let (late, early): (Vec<_>, Vec<_>) =
             markers.into_iter().partition(|(_, commit)| losing.contains(&commit.table));
         versions.extend(early);
         // An error is ignored here, because an unreadable listing fails the pass in a later step.
-        let exists = |path: &RelativePath| shared.at_target.get(path).is_ok_and(|there| there.is_some());
+        let exists = |path: &RelativePath| pass.at_target.get(path).is_ok_and(|there| there.is_some());
         Ok(Self {
             withdrawn: replaced.into_iter().chain(removed).map(|(there, _)| there).collect(),
             needs_grace,
@@ -91,12 +91,12 @@ impl Commits {
     }
 
     /// Removes what readers must not see together with the new files: old markers, and other people's commits.
-    pub(crate) async fn withdraw(&self, shared: &Arc<Shared>, permit: &Permit) -> Result<(), TransferError> {
-        if shared.job.mode.rules().is_some_and(|rules| rules.delete_foreign) {
-            Box::pin(remove::remove_commits(shared, permit, remove::Which::Foreign)).await?;
+    pub(crate) async fn withdraw(&self, pass: &Arc<Pass>, permit: &Permit) -> Result<(), TransferError> {
+        if pass.job.mode.rules().is_some_and(|rules| rules.delete_foreign) {
+            Box::pin(remove::remove_commits(pass, permit, remove::Which::Foreign)).await?;
         }
         for page in self.withdrawn.chunks(PAGE) {
-            remove::withdraw(shared, permit, page).await?;
+            remove::withdraw(pass, permit, page).await?;
         }
         Ok(())
     }
@@ -109,19 +109,18 @@ impl Commits {
 }
 
 /// Returns the target's file at the row's path, if Fluvial wrote that file and the source's file has changed since.
-fn outdated(shared: &Shared, row: &Listed) -> Result<Option<Listed>, TransferError> {
-    let Some(there) = shared.at_target.get(&row.path)?.filter(|it| !it.entry.is_directory()) else { return Ok(None) };
-    let is_unchanged =
-        shared.journal.done_file(&shared.job.id, &row.path)?.is_some_and(|it| shared.is_unchanged(row, &it));
-    Ok((!is_unchanged && shared.steps.owner(&row.path)? == Owner::Fluvial).then_some(there))
+fn outdated(pass: &Pass, row: &Listed) -> Result<Option<Listed>, TransferError> {
+    let Some(there) = pass.at_target.get(&row.path)?.filter(|it| !it.entry.is_directory()) else { return Ok(None) };
+    let is_unchanged = pass.journal.done_file(&pass.job.id, &row.path)?.is_some_and(|it| pass.is_unchanged(row, &it));
+    Ok((!is_unchanged && pass.steps.owner(&row.path)? == Owner::Fluvial).then_some(there))
 }
 
 /// Writes the groups of commits in order. Each group starts only when the previous group is durable.
-pub(crate) async fn write(shared: &Arc<Shared>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
+pub(crate) async fn write(pass: &Arc<Pass>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
     for page in waves.iter().flat_map(|wave| wave.chunks(PAGE)) {
         let (page, mut set) = (page.to_vec(), JoinSet::new());
-        let rows = shared.blocking(move |shared| admit(shared, &page)).await?;
-        spawn_copies(shared, &mut set, rows).await?;
+        let rows = pass.blocking(move |pass| admit(pass, &page)).await?;
+        spawn_copies(pass, &mut set, rows).await?;
         settle_all(&mut set).await?;
     }
     Ok(())
@@ -129,14 +128,14 @@ pub(crate) async fn write(shared: &Arc<Shared>, waves: &[Vec<RelativePath>]) -> 
 
 /// Returns the rows of the commits that may be written. The other commits are reported as withheld, which also holds
 /// back the pass's removals.
-fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
+fn admit(pass: &Pass, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
     let (mut rows, mut lacking) = (Vec::new(), HashMap::new());
     for path in paths {
-        let Some((row, Commit { table, role, .. })) = shared.steps.writes.get(path)?.zip(Commit::at(path)) else {
+        let Some((row, Commit { table, role, .. })) = pass.steps.writes.get(path)?.zip(Commit::at(path)) else {
             continue;
         };
         if !lacking.contains_key(&table) {
-            let file = shared.listing.find_reported_below(&table, |file| {
+            let file = pass.listing.find_reported_below(&table, |file| {
                 (file.reason.is_failure() || file.reason == FileReason::Vanished)
                     && !is_temporary(&file.path[table.as_str().len()..])
             })?;
@@ -147,16 +146,16 @@ fn admit(shared: &Shared, paths: &[RelativePath]) -> Result<Vec<Listed>, Transfe
             lacking.insert(table.clone(), why);
         }
         if let Some(why) = &lacking[&table] {
-            shared.report(path, FileReason::Refused, why)?;
-        } else if role == Role::Marker && shared.steps.keeps_below(&table)? {
-            withhold_marker(shared, path)?;
+            pass.report(path, FileReason::Refused, why)?;
+        } else if role == Role::Marker && pass.steps.keeps_below(&table)? {
+            withhold_marker(pass, path)?;
         } else {
             rows.push(row);
         }
     }
-    record_intents(shared, rows.iter().map(|row| row.path.clone()).collect()).map(|()| rows)
+    record_intents(pass, rows.iter().map(|row| row.path.clone()).collect()).map(|()| rows)
 }
 
-pub(crate) fn withhold_marker(shared: &Shared, path: &RelativePath) -> Result<(), TransferError> {
-    shared.report(path, FileReason::Refused, &format!("{WITHHELD} old files are still in its directory"))
+pub(crate) fn withhold_marker(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
+    pass.report(path, FileReason::Refused, &format!("{WITHHELD} old files are still in its directory"))
 }

@@ -22,7 +22,7 @@ use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
 use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
-use crate::copy::state::shared::{FileError, Shared, hash, version};
+use crate::copy::state::pass::{FileError, Pass, hash, version};
 use crate::flow::{Load, Slot, Step};
 use crate::hashing::chunks::{STEP, average_size, read_chunks};
 use crate::records::listing::Listed;
@@ -66,7 +66,7 @@ impl Delta {
     }
 }
 
-impl Shared {
+impl Pass {
     /// The backend that has an earlier version of a file, and that version's size.
     fn old_version(&self, candidates: &Candidates) -> Option<(Arc<dyn StorageBackend>, u64)> {
         let (backend, entry) = if self.job.mode.is_in_place() {

@@ -13,7 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
 use crate::copy::job::Mode;
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::{Listed, top_mode};
@@ -24,29 +24,29 @@ pub(crate) const OWNER: u32 = 0o700;
 const CONCURRENT_REQUESTS: usize = 32;
 
 /// Whether the target's directories restrict access. A marker object does not.
-fn has_real_directories(shared: &Shared) -> bool {
-    shared.target.capabilities().has_directories()
+fn has_real_directories(pass: &Pass) -> bool {
+    pass.target.capabilities().has_directories()
 }
 
 /// The mode that a real directory gets at the end. A mirror's owner always keeps the right to list it, because later
 /// passes need that. On a remote server the owner also keeps the right to write, because the mode cannot be relaxed
 /// there for a single call.
-pub(crate) fn final_mode(shared: &Shared, mode: u32) -> u32 {
-    let kept = if shared.target.capabilities().is_local { 0o500 } else { OWNER };
-    if matches!(shared.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
+pub(crate) fn final_mode(pass: &Pass, mode: u32) -> u32 {
+    let kept = if pass.target.capabilities().is_local { 0o500 } else { OWNER };
+    if matches!(pass.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
 }
 
 /// Gives the target's top directory the mode of the source's top directory, which no manifest records. An existing
 /// directory never gets more permissions than it has.
-pub(crate) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
-    let (target, top) = (&shared.target, RelativePath::root());
-    let job = &shared.job;
-    let stated = *shared.top_modes.source.get_or_try_init(|| top_mode(&shared.sources)).await?;
-    let obeys_umask = job.mode.is_in_place() && has_real_directories(shared) && !job.sources.is_empty();
+pub(crate) async fn create_top(pass: &Pass) -> Result<(), TransferError> {
+    let (target, top) = (&pass.target, RelativePath::root());
+    let job = &pass.job;
+    let stated = *pass.top_modes.source.get_or_try_init(|| top_mode(&pass.sources)).await?;
+    let obeys_umask = job.mode.is_in_place() && has_real_directories(pass) && !job.sources.is_empty();
     let default = obeys_umask.then(|| modes::unstated(DIRECTORY_MODE, None, job.umask));
     let Some(mut mode) = stated.or(default) else { return Ok(()) };
     if job.mode.is_in_place()
-        && let Some(existing) = *shared.top_modes.target.get_or_try_init(|| target.directory_mode(&top)).await?
+        && let Some(existing) = *pass.top_modes.target.get_or_try_init(|| target.directory_mode(&top)).await?
     {
         match stated.map_or(Some(existing), |source| modes::narrowed_top(existing, source)) {
             Some(narrowed) if narrowed != existing => mode = narrowed,
@@ -54,7 +54,7 @@ pub(crate) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
                 let message = format!(
                     "the top directory keeps its mode {existing:o}, because others may write to it; the source's has {mode:o}"
                 );
-                return shared.listing.report(&ReportedFile::new(".", FileReason::MetadataDropped, message));
+                return pass.listing.report(&ReportedFile::new(".", FileReason::MetadataDropped, message));
             }
             _ => return Ok(()),
         }
@@ -64,72 +64,72 @@ pub(crate) async fn create_top(shared: &Shared) -> Result<(), TransferError> {
 }
 
 /// Makes directories that the copy can write into, and records them.
-pub(crate) async fn create(shared: &Arc<Shared>, rows: Vec<Listed>) -> Result<(), TransferError> {
-    let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(shared, row)).collect();
+pub(crate) async fn create(pass: &Arc<Pass>, rows: Vec<Listed>) -> Result<(), TransferError> {
+    let lookups: Vec<_> = rows.into_iter().map(|row| with_mode(pass, row)).collect();
     let described: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_REQUESTS).try_collect().await?;
     let (rows, are_stated): (Vec<_>, Vec<_>) = described.into_iter().unzip();
-    shared.steps.writes.put(&rows)?;
-    let together = if shared.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
+    pass.steps.writes.put(&rows)?;
+    let together = if pass.target.capabilities().is_local { 1 } else { CONCURRENT_REQUESTS };
     let writes: Vec<_> =
-        rows.into_iter().zip(are_stated).map(|(row, is_stated)| create_one(shared, row, is_stated)).collect();
+        rows.into_iter().zip(are_stated).map(|(row, is_stated)| create_one(pass, row, is_stated)).collect();
     let made: Vec<_> = stream::iter(writes).buffered(together).try_collect().await?;
     let made: Vec<_> = made.into_iter().flatten().collect();
-    shared.blocking(move |shared| shared.journal.record(&shared.job.id, &made)).await
+    pass.blocking(move |pass| pass.journal.record(&pass.job.id, &made)).await
 }
 
 /// Adds the mode of a marker object, which a listing of [`Detail::Tags`] lacks. Also returns whether the row's mode is to
 /// be set as it is, or is only the default.
-async fn with_mode(shared: &Shared, mut row: Listed) -> Result<(Listed, bool), TransferError> {
+async fn with_mode(pass: &Pass, mut row: Listed) -> Result<(Listed, bool), TransferError> {
     let mut marked = None;
-    if shared.detail(&row) == Detail::Tags && !row.tag.0.is_empty() {
-        let (backend, path) = shared.source(&row);
+    if pass.detail(&row) == Detail::Tags && !row.tag.0.is_empty() {
+        let (backend, path) = pass.source(&row);
         marked = backend.directory_mode(&path).await?;
         row.entry = Entry::Directory { mode: marked.unwrap_or(DIRECTORY_MODE) };
     }
-    let is_default = matches!(row.entry, Entry::Directory { mode } if shared.may_be_default_mode(&row, mode));
+    let is_default = matches!(row.entry, Entry::Directory { mode } if pass.may_be_default_mode(&row, mode));
     Ok((row, marked.is_some() || !is_default))
 }
 
-async fn create_one(shared: &Shared, row: Listed, is_stated: bool) -> Result<Option<Done>, TransferError> {
+async fn create_one(pass: &Pass, row: Listed, is_stated: bool) -> Result<Option<Done>, TransferError> {
     let Listed { path, entry, tag, .. } = row.clone();
     let Entry::Directory { mode } = entry else { return Ok(None) };
-    let there = shared.at_target.get(&path)?.filter(|there| there.entry.is_directory());
-    let is_real = has_real_directories(shared);
-    let mode = if is_stated { mode } else { modes::unstated(mode, None, shared.job.umask) };
+    let there = pass.at_target.get(&path)?.filter(|there| there.entry.is_directory());
+    let is_real = has_real_directories(pass);
+    let mode = if is_stated { mode } else { modes::unstated(mode, None, pass.job.umask) };
     let is_right = |there: &Listed| !is_stated || (mode & OWNER == OWNER && there.entry == entry);
     let is_in_place = is_real && there.as_ref().is_some_and(is_right);
-    if !is_in_place && !verbatim::keeps_marker(shared, &path, mode)? {
+    if !is_in_place && !verbatim::keeps_marker(pass, &path, mode)? {
         // An existing marker is written again, since it may hold another mode.
-        let needs_marker = there.is_some_and(|there| !there.tag.0.is_empty()) || !shared.listing.has_children(&path)?;
+        let needs_marker = there.is_some_and(|there| !there.tag.0.is_empty()) || !pass.listing.has_children(&path)?;
         let write = async {
             if is_real || needs_marker {
-                shared.target.make_directory(&path, needs_marker).await?;
+                pass.target.make_directory(&path, needs_marker).await?;
             }
-            shared.target.set_directory_mode(&path, if is_real { mode | OWNER } else { mode }).await
+            pass.target.set_directory_mode(&path, if is_real { mode | OWNER } else { mode }).await
         };
         if let Err(error) = write.await {
-            return shared.report_refusal(&path, error).await.map(|()| None);
+            return pass.report_refusal(&path, error).await.map(|()| None);
         }
         if needs_marker || mode != DIRECTORY_MODE {
-            verbatim::note_plain_marker(shared, &row)?;
+            verbatim::note_plain_marker(pass, &row)?;
         }
     }
     Ok(Some(Done::File(DoneFile { path, entry, source_tag: tag, target_tag: Tag(String::new()) })))
 }
 
 /// Gives directories their final modes, which takes back the access that [`create`] added for the owner.
-pub(crate) async fn restrict(shared: &Arc<Shared>) -> Result<(), TransferError> {
+pub(crate) async fn restrict(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let mut before = None;
-    while has_real_directories(shared) {
-        let page = shared.blocking(move |shared| shared.steps.writes.directories(before.as_ref())).await?;
+    while has_real_directories(pass) {
+        let page = pass.blocking(move |pass| pass.steps.writes.directories(before.as_ref())).await?;
         let Some(last) = page.last() else { break };
         before = Some(last.path.clone());
         for row in page {
             if let Entry::Directory { mode } = row.entry
                 && mode & OWNER != OWNER
-                && shared.journal.done_file(&shared.job.id, &row.path)?.is_some()
+                && pass.journal.done_file(&pass.job.id, &row.path)?.is_some()
             {
-                shared.target.set_directory_mode(&row.path, final_mode(shared, mode)).await?;
+                pass.target.set_directory_mode(&row.path, final_mode(pass, mode)).await?;
             }
         }
     }

@@ -24,7 +24,7 @@ use crate::backend::{Attributes, Detail, Found, Tag, Written};
 use crate::copy::job::Mode;
 use crate::copy::plan::foreign;
 use crate::copy::state::buffered::deliver;
-use crate::copy::state::shared::{FileError, Shared, hash, settle};
+use crate::copy::state::pass::{FileError, Pass, hash, settle};
 use crate::copy::state::steps::Owner;
 use crate::copy::state::verbatim;
 use crate::flow::{Load, Slot, Step};
@@ -46,33 +46,33 @@ enum Outcome {
 
 /// Records in the journal that the pass intends to write these paths. An intent marks a path as Fluvial's, so paths
 /// that hold somebody else's file are skipped.
-pub(crate) fn record_intents(shared: &Shared, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+pub(crate) fn record_intents(pass: &Pass, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let mut own = Vec::with_capacity(paths.len());
     for path in paths {
-        if shared.steps.owner(&path)? != Owner::Other {
+        if pass.steps.owner(&path)? != Owner::Other {
             own.push(path);
         }
     }
-    shared.journal.record_intents(&shared.job.id, &own)
+    pass.journal.record_intents(&pass.job.id, &own)
 }
 
 /// Starts the copy of each file once there is room for it in `set`.
 pub(crate) async fn spawn_copies(
-    shared: &Arc<Shared>,
+    pass: &Arc<Pass>,
     set: &mut JoinSet<Result<(), TransferError>>,
     files: Vec<Listed>,
 ) -> Result<(), TransferError> {
-    for group in batch::divide(shared, files).await? {
-        while set.len() >= shared.open_files()
+    for group in batch::divide(pass, files).await? {
+        while set.len() >= pass.open_files()
             && let Some(joined) = set.join_next().await
         {
             settle(joined)?;
         }
-        let shared = shared.clone();
+        let pass = pass.clone();
         set.spawn(async move {
-            for row in batch::copy(&shared, group).await? {
-                let copied = copy_entry(shared.clone(), row).await;
-                shared.buffered.before_failing(copied.as_ref().err()).await;
+            for row in batch::copy(&pass, group).await? {
+                let copied = copy_entry(pass.clone(), row).await;
+                pass.buffered.before_failing(copied.as_ref().err()).await;
                 copied?;
             }
             Ok(())
@@ -82,75 +82,75 @@ pub(crate) async fn spawn_copies(
 }
 
 /// Copies a file or symlink, or reports why it cannot.
-async fn copy_entry(shared: Arc<Shared>, mut row: Listed) -> Result<(), TransferError> {
-    let (candidates, listed_size) = (shared.candidates(&row)?, row.size());
-    let owner = foreign::before_write(&shared, &row, &candidates).await?;
+async fn copy_entry(pass: Arc<Pass>, mut row: Listed) -> Result<(), TransferError> {
+    let (candidates, listed_size) = (pass.candidates(&row)?, row.size());
+    let owner = foreign::before_write(&pass, &row, &candidates).await?;
     let mut outcome =
-        Box::pin(shared.attempt(&row, &candidates)).await.map_err(|error| shared.unless_in_doubt(&row, error));
+        Box::pin(pass.attempt(&row, &candidates)).await.map_err(|error| pass.unless_in_doubt(&row, error));
     if matches!(outcome, Err(FileError::Changed))
-        && shared.job.source_root.is_none()
-        && shared.tables.commit(&row).is_some()
+        && pass.job.source_root.is_none()
+        && pass.tables.commit(&row).is_some()
     {
-        outcome = Box::pin(shared.attempt_pinned(&row, &candidates)).await;
+        outcome = Box::pin(pass.attempt_pinned(&row, &candidates)).await;
     }
-    let attempts = if row.size() > shared.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
+    let attempts = if row.size() > pass.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
     for attempt in 1..attempts {
-        if !matches!(outcome, Err(FileError::Changed)) || shared.job.source_root.is_some() {
+        if !matches!(outcome, Err(FileError::Changed)) || pass.job.source_root.is_some() {
             break;
         }
-        shared.give_up_any(&row.path).await?;
+        pass.give_up_any(&row.path).await?;
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
-        outcome = Box::pin(shared.attempt_current(&mut row, &candidates)).await;
-        if outcome.is_ok() && shared.detail(&row) == Detail::Full {
+        outcome = Box::pin(pass.attempt_current(&mut row, &candidates)).await;
+        if outcome.is_ok() && pass.detail(&row) == Detail::Full {
             // Forget the source's tag, because another write within the same tick of the file system's clock would not
             // change it.
-            shared.journal.forget_source_tag(&shared.job.id, &row.path)?;
+            pass.journal.forget_source_tag(&pass.job.id, &row.path)?;
         }
     }
-    if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && shared.detail(&row) == Detail::Full {
-        shared.give_up_any(&row.path).await?;
-        outcome = Box::pin(shared.attempt_appended(&mut row, &candidates)).await;
+    if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && pass.detail(&row) == Detail::Full {
+        pass.give_up_any(&row.path).await?;
+        outcome = Box::pin(pass.attempt_appended(&mut row, &candidates)).await;
     }
     if matches!(outcome, Ok(Outcome::Written | Outcome::Patched(_))) {
-        foreign::written(&shared, &row, &candidates, owner)?;
+        foreign::written(&pass, &row, &candidates, owner)?;
     }
     match outcome {
-        Ok(Outcome::Reused) => return foreign::found_equal(&shared, &row, owner),
-        Ok(Outcome::Written) => return shared.count_written(&row, &candidates, 0),
-        Ok(Outcome::Patched(reused)) => return shared.count_written(&row, &candidates, reused),
-        Err(FileError::Skipped(reason, message)) if shared.job.mode != Mode::Check || shared.job.is_read_only() => {
-            shared.report(&row.path, reason, &message)?;
+        Ok(Outcome::Reused) => return foreign::found_equal(&pass, &row, owner),
+        Ok(Outcome::Written) => return pass.count_written(&row, &candidates, 0),
+        Ok(Outcome::Patched(reused)) => return pass.count_written(&row, &candidates, reused),
+        Err(FileError::Skipped(reason, message)) if pass.job.mode != Mode::Check || pass.job.is_read_only() => {
+            pass.report(&row.path, reason, &message)?;
         }
         Err(FileError::Other(error)) => {
-            if let Some(error) = verbatim::leave_out_if_refused(&shared, &row.path, error)? {
-                shared.report_refusal(&row.path, error).await?;
+            if let Some(error) = verbatim::leave_out_if_refused(&pass, &row.path, error)? {
+                pass.report_refusal(&row.path, error).await?;
             }
         }
-        Err(_) if shared.job.mode == Mode::Check => match &candidates.there {
-            Some(_) => shared.report(&row.path, FileReason::Different, "its contents differ")?,
-            None => shared.report(&row.path, FileReason::Missing, "it is missing")?,
+        Err(_) if pass.job.mode == Mode::Check => match &candidates.there {
+            Some(_) => pass.report(&row.path, FileReason::Different, "its contents differ")?,
+            None => pass.report(&row.path, FileReason::Missing, "it is missing")?,
         },
-        Err(_) if shared.job.mode.reports_lost() => {
-            shared.report(&row.path, FileReason::Lost, "its contents are not those of this version")?;
+        Err(_) if pass.job.mode.reports_lost() => {
+            pass.report(&row.path, FileReason::Lost, "its contents are not those of this version")?;
         }
-        Err(_) if shared.job.source_root.is_some() => {
+        Err(_) if pass.job.source_root.is_some() => {
             return Err(TransferError::SourceDiffers { paths: vec![row.path] });
         }
         Err(_) => {
-            let may_skip = shared.job.mode.rules().is_some_and(|rules| rules.skips_busy)
-                && shared.tables.around(&row.path).next().is_none();
+            let may_skip = pass.job.mode.rules().is_some_and(|rules| rules.skips_busy)
+                && pass.tables.around(&row.path).next().is_none();
             let reason = if may_skip { FileReason::Busy } else { FileReason::Changing };
-            shared.report(&row.path, reason, "it changed during every attempt to read it")?;
+            pass.report(&row.path, reason, "it changed during every attempt to read it")?;
         }
     }
-    shared.give_up_failed(&row.path).await?;
-    if shared.job.mode.is_in_place() && shared.steps.keep_old_name(&row.path)? {
-        shared.tally().held_back += 1;
+    pass.give_up_failed(&row.path).await?;
+    if pass.job.mode.is_in_place() && pass.steps.keep_old_name(&row.path)? {
+        pass.tally().held_back += 1;
     }
     Ok(())
 }
 
-impl Shared {
+impl Pass {
     fn count_written(&self, row: &Listed, candidates: &Candidates, reused: u64) -> Result<(), TransferError> {
         self.meter.written.fetch_add(row.entry.totals().bytes, Ordering::Relaxed);
         let mut tally = self.tally();

@@ -22,7 +22,7 @@ use crate::copy::job::Verify;
 use crate::copy::nodes::{
     Cluster, CopiedFile, FileTask, Lease, Outcome, PartTask, Pool, Sessions, Settings, SourceFile, Task, machines_for,
 };
-use crate::copy::state::shared::{FileError, Shared};
+use crate::copy::state::pass::{FileError, Pass};
 use crate::flow::{Load, Step};
 use crate::records::journal::{Done, DonePart};
 use crate::records::listing::Listed;
@@ -47,7 +47,7 @@ fn source_file(row: &Listed) -> SourceFile {
     SourceFile { mount: row.mount, path: row.path.clone(), tag: row.tag.0.clone() }
 }
 
-impl Shared {
+impl Pass {
     /// Runs `write`, which transfers about `work`, with the help of as many nodes as that amount of work can keep busy.
     pub(crate) async fn with_nodes<T>(&self, work: Payload, write: impl Future<Output = T>) -> T {
         let cluster = if machines_for(work) > 1 { self.cluster.clone() } else { None };

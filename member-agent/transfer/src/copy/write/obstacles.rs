@@ -12,7 +12,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
 use crate::copy::remove::is_as_written;
-use crate::copy::state::shared::{FileError, Shared};
+use crate::copy::state::pass::{FileError, Pass};
 use crate::copy::state::steps::PlannedRemoval;
 use crate::records::listing::Listed;
 
@@ -20,68 +20,68 @@ const EDITED: &str = "an old file is in its place, and stays because somebody ha
 const HELD_BACK: &str = "an old file or directory is in its place, and a pass with failed files removes nothing";
 
 /// Whether any file has failed so far.
-pub(crate) async fn has_failures(shared: &Arc<Shared>) -> Result<bool, TransferError> {
-    Ok(shared.blocking(|shared| shared.listing.store_report(&shared.blocks)).await?.failed > 0)
+pub(crate) async fn has_failures(pass: &Arc<Pass>) -> Result<bool, TransferError> {
+    Ok(pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?.failed > 0)
 }
 
 /// Reads the first byte of each obstructed file, and reports those that cannot be read, or whose obstacle must stay.
-pub(crate) async fn probe(shared: &Arc<Shared>) -> Result<(), TransferError> {
-    Box::pin(refuse_edited(shared)).await?;
+pub(crate) async fn probe(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    Box::pin(refuse_edited(pass)).await?;
     let mut after = None;
-    while shared.steps.has_obstacles()? {
-        let Some(rows) = shared.next_writes(&mut after, Some(true)).await? else { break };
-        let reads: Vec<_> = rows.iter().map(|row| probe_file(shared, row)).collect();
-        stream::iter(reads).buffer_unordered(shared.job.streams).try_collect::<()>().await?;
+    while pass.steps.has_obstacles()? {
+        let Some(rows) = pass.next_writes(&mut after, Some(true)).await? else { break };
+        let reads: Vec<_> = rows.iter().map(|row| probe_file(pass, row)).collect();
+        stream::iter(reads).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
     }
     Ok(())
 }
 
 /// Refuses the writes that an edited object is in the way of, since no removal takes such an object. A folder refuses them
 /// itself, but a bucket takes `a` beside `a/b`, and may then list only one of the two.
-async fn refuse_edited(shared: &Arc<Shared>) -> Result<(), TransferError> {
-    if shared.job.mode.is_exact() || shared.target.capabilities().has_directories() {
+async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
+    if pass.job.mode.is_exact() || pass.target.capabilities().has_directories() {
         return Ok(());
     }
-    let mut page = shared.steps.removals(true, None)?;
+    let mut page = pass.steps.removals(true, None)?;
     while let Some(last) = page.last() {
         for PlannedRemoval { path, .. } in &page {
-            let Some(there) = shared.at_target.get(path)?.filter(|there| !there.entry.is_directory()) else { continue };
-            if is_as_written(shared, &there).await? {
+            let Some(there) = pass.at_target.get(path)?.filter(|there| !there.entry.is_directory()) else { continue };
+            if is_as_written(pass, &there).await? {
                 continue;
             }
             for place in std::iter::successors(Some(path.clone()), RelativePath::parent) {
-                if shared.steps.is_obstructed(&place)? && shared.steps.writes.get(&place)?.is_some() {
-                    shared.report(&place, FileReason::Refused, EDITED)?;
+                if pass.steps.is_obstructed(&place)? && pass.steps.writes.get(&place)?.is_some() {
+                    pass.report(&place, FileReason::Refused, EDITED)?;
                 }
             }
         }
-        page = shared.steps.removals(true, Some(&last.path))?;
+        page = pass.steps.removals(true, Some(&last.path))?;
     }
     Ok(())
 }
 
-async fn probe_file(shared: &Shared, row: &Listed) -> Result<(), TransferError> {
+async fn probe_file(pass: &Pass, row: &Listed) -> Result<(), TransferError> {
     if row.size() == 0 || row.mount == Listed::NOWHERE {
         return Ok(());
     }
-    match shared.read(row, 0, 1).await {
+    match pass.read(row, 0, 1).await {
         Ok(_) | Err(FileError::Changed) => Ok(()),
-        Err(FileError::Skipped(reason, message)) => shared.report(&row.path, reason, &message),
+        Err(FileError::Skipped(reason, message)) => pass.report(&row.path, reason, &message),
         Err(FileError::Other(error)) => Err(error),
     }
 }
 
 /// Leaves the obstacles where they are, and reports what cannot be written because of them.
-pub(crate) async fn hold_back(shared: &Arc<Shared>) -> Result<(), TransferError> {
+pub(crate) async fn hold_back(pass: &Arc<Pass>) -> Result<(), TransferError> {
     let mut after = None;
-    while let Some(rows) = shared.next_writes(&mut after, Some(true)).await? {
+    while let Some(rows) = pass.next_writes(&mut after, Some(true)).await? {
         for row in rows {
-            if !shared.listing.reported(&row.path)?.is_some_and(FileReason::is_failure) {
-                shared.report(&row.path, FileReason::Refused, HELD_BACK)?;
+            if !pass.listing.reported(&row.path)?.is_some_and(FileReason::is_failure) {
+                pass.report(&row.path, FileReason::Refused, HELD_BACK)?;
             }
         }
     }
-    let held = shared.steps.hold_back(true)?;
-    shared.tally().held_back += held;
+    let held = pass.steps.hold_back(true)?;
+    pass.tally().held_back += held;
     Ok(())
 }

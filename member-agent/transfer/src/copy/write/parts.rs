@@ -13,14 +13,14 @@ use crate::backend::local::LocalBackend;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
 use crate::copy::state::buffered::deliver;
-use crate::copy::state::shared::{FileError, Shared, hash, part_length};
+use crate::copy::state::pass::{FileError, Pass, hash, part_length};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::Method;
 use crate::records::journal::{DonePart, Upload};
 use crate::records::listing::Listed;
 
-impl Shared {
+impl Pass {
     /// Copies a multipart file.
     pub(crate) async fn large(
         self: &Arc<Self>,
@@ -60,13 +60,13 @@ impl Shared {
         }
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
         for together in missing.chunks(if self.target.part_limits().in_order { 1 } else { usize::MAX }) {
-            let copied = self.for_parts(together.to_vec(), self.flow.turn().await, |shared, number| {
+            let copied = self.for_parts(together.to_vec(), self.flow.turn().await, |pass, number| {
                 let (row, upload, delta) = (row.clone(), upload.clone(), delta.cloned());
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move {
-                    let copied = shared.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
+                    let copied = pass.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
                     if let Err(FileError::Other(error)) = &copied {
-                        shared.buffered.before_failing(Some(error)).await;
+                        pass.buffered.before_failing(Some(error)).await;
                     }
                     copied
                 }
@@ -105,10 +105,10 @@ impl Shared {
             self.bypass_page_cache(&row.path).await?;
         }
         let same = self
-            .for_parts(again, None, |shared, number| {
+            .for_parts(again, None, |pass, number| {
                 let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
-                async move { shared.same_part(&path, &tag, offset, length, value).await }
+                async move { pass.same_part(&path, &tag, offset, length, value).await }
             })
             .await?;
         if same.contains(&false) {

@@ -3,7 +3,7 @@
 //!
 //! A plan compares only listings, so it also selects files that were merely touched or renamed, or that another tool has
 //! copied already. Only digests can show that, and finding a digest may cost as much as the transfer that it would save.
-//! [`Shared::reuse_without_download`] therefore tries the cheap evidence first:
+//! [`Pass::reuse_without_download`] therefore tries the cheap evidence first:
 //!
 //! 1. It finds the digest of the target's file at the same path, if that has the right size. The journal has it if
 //!    nobody has touched the file since it was recorded. Otherwise, or if the job reads everything again, the file is
@@ -13,7 +13,7 @@
 //!    unchanged file is copied from there.
 //! 4. Otherwise it needs the digest of the source's file. [`Lookup::choose`] decides how to find it, or that copying the
 //!    file is cheaper. A single-part file then gets a second chance, once it has been read into memory.
-//! 5. [`Shared::reuse`] keeps a file with an equal digest at the same path, and corrects its metadata. Failing that, it
+//! 5. [`Pass::reuse`] keeps a file with an equal digest at the same path, and corrects its metadata. Failing that, it
 //!    renames a file with that digest which the pass would remove. A kept version gets its own copy of the file first,
 //!    and a table keeps the old name until its commits have changed.
 //!
@@ -22,7 +22,7 @@
 //!
 //! Reuse is only a shortcut. If the target refuses a rename or a copy, or the result is not verified, the file is
 //! transferred normally. Outages and throttling remain errors, since a transfer would meet them too. The exception is
-//! [`Shared::try_server_side_copy`], which copies from the source itself: there, a wrong result is an error.
+//! [`Pass::try_server_side_copy`], which copies from the source itself: there, a wrong result is an error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,7 +37,7 @@ use tokio::sync::OnceCell;
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Tag, Written, if_present, raw_keys, written_mode};
 use crate::copy::job::Mode;
-use crate::copy::state::shared::{FileError, Shared, hash};
+use crate::copy::state::pass::{FileError, Pass, hash};
 use crate::flow::Step;
 use crate::kept::Method;
 use crate::records::journal::DoneFile;
@@ -134,7 +134,7 @@ fn compared() -> Changes {
     Changes { compared: 1, ..Changes::default() }
 }
 
-impl Shared {
+impl Pass {
     pub(crate) fn candidates(&self, row: &Listed) -> Result<Candidates, TransferError> {
         let recorded = |path: &RelativePath| self.journal.done_file(&self.job.id, path);
         let there = self.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory());

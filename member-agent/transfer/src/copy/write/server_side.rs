@@ -5,7 +5,7 @@
 //! its digest. A server-side copy avoids that, but the file gets no digest unless the manifest or the journal has one
 //! already. Manifests and kept versions then know the file only by its path, size and time.
 //!
-//! [`Shared::copy_in_store`] takes these steps for each file:
+//! [`Pass::copy_in_store`] takes these steps for each file:
 //!
 //! 1. It asks the store for the listed version of the source's object, and for a checksum that can prove a copy.
 //!    `backend/objects/proven.rs` explains the proof.
@@ -35,7 +35,7 @@ use crate::TransferError;
 use crate::backend::objects::Objects;
 use crate::backend::uploads::UNRECORDED_COPY;
 use crate::backend::{Detail, Reader, Tag, is_md5_tag};
-use crate::copy::state::shared::{FileError, Shared};
+use crate::copy::state::pass::{FileError, Pass};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::has_contents;
 use crate::kept::{KeptVersion, Method};
@@ -58,7 +58,7 @@ fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, repla
     is_as_listed && (digest.is_some() || !looks_unchanged)
 }
 
-impl Shared {
+impl Pass {
     /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
     /// plans can call it.
     pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {

@@ -7,7 +7,7 @@ use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
 
 use crate::backend::Download;
-use crate::copy::state::shared::{FileError, Shared, version};
+use crate::copy::state::pass::{FileError, Pass, version};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::{part_value, subtree};
 use crate::records::journal::{Done, DonePart};
@@ -31,7 +31,7 @@ struct WrittenChunk {
     receipt: String,
 }
 
-impl Shared {
+impl Pass {
     /// Whether a part can be streamed. Only a local file accepts a part in several writes.
     pub(crate) fn can_stream(&self, part: Part<'_>) -> bool {
         self.target.capabilities().is_local

@@ -18,7 +18,7 @@ use crate::backend::local::blocking;
 use crate::backend::owners::Ownership;
 use crate::backend::uploader::Uploader;
 use crate::backend::{Attributes, if_present, owners_table};
-use crate::copy::state::shared::Shared;
+use crate::copy::state::pass::Pass;
 use crate::records::listing::{Listed, OpenMount, PAGE, Rows};
 
 const READ_STEP: u64 = 4 << 20;
@@ -26,35 +26,35 @@ const READ_STEP: u64 = 4 << 20;
 const MAX_LINE: u64 = 32 << 10;
 
 /// Returns the ownership of a row, if it has one.
-type Lookup = fn(&Shared, &Listed) -> Result<Option<Ownership>, TransferError>;
+type Lookup = fn(&Pass, &Listed) -> Result<Option<Ownership>, TransferError>;
 
 fn scratch_failed(source: io::Error) -> TransferError {
     TransferError::Blocks { op: "buffer the owners", file: owners_table().to_string(), source }
 }
 
-fn scratch(shared: &Shared) -> Result<FsFile, TransferError> {
-    tempfile::tempfile_in(shared.journal.file().parent().unwrap_or(Path::new("."))).map_err(scratch_failed)
+fn scratch(pass: &Pass) -> Result<FsFile, TransferError> {
+    tempfile::tempfile_in(pass.journal.file().parent().unwrap_or(Path::new("."))).map_err(scratch_failed)
 }
 
 /// Collects the owners in a source's table.
-pub(super) async fn load(shared: &Arc<Shared>, mount: &OpenMount) -> Result<(), TransferError> {
+pub(super) async fn load(pass: &Arc<Pass>, mount: &OpenMount) -> Result<(), TransferError> {
     let path = owners_table();
     let Some(found) = if_present(mount.backend.stat(&path).await)? else {
         let what = format!("{} has no owners, because no sync with --keep-owners has written it", mount.backend.name());
         return Err(TransferError::BadJob { what });
     };
     let size = found.entry.totals().bytes;
-    let file = Arc::new(scratch(shared)?);
+    let file = Arc::new(scratch(pass)?);
     for offset in (0..size).step_by(READ_STEP as usize) {
         let data = mount.backend.read(&path, Some(&found.tag), offset, READ_STEP.min(size - offset)).await?;
         let file = file.clone();
         blocking(move || file.write_all_at(&data, offset).map_err(scratch_failed)).await?;
     }
     let mount = mount.clone();
-    shared.blocking(move |shared| decode(shared, &mount, &file)).await
+    pass.blocking(move |pass| decode(pass, &mount, &file)).await
 }
 
-fn decode(shared: &Shared, mount: &OpenMount, file: &FsFile) -> Result<(), TransferError> {
+fn decode(pass: &Pass, mount: &OpenMount, file: &FsFile) -> Result<(), TransferError> {
     let damaged = |why: &dyn std::error::Error| TransferError::BadJob {
         what: format!(
             "{} in {} is damaged ({why}): sync to it with --keep-owners again",
@@ -70,15 +70,15 @@ fn decode(shared: &Shared, mount: &OpenMount, file: &FsFile) -> Result<(), Trans
         let path = if path.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(&path) };
         rows.push((path.and_then(|path| mount.path.join_path(&path)).map_err(|error| damaged(&error))?, ownership));
         if rows.len() == PAGE {
-            collected::put(&shared.listing, &std::mem::take(&mut rows))?;
+            collected::put(&pass.listing, &std::mem::take(&mut rows))?;
         }
         line.clear();
     }
-    collected::put(&shared.listing, &rows)
+    collected::put(&pass.listing, &rows)
 }
 
-fn encode(shared: &Shared, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile, File), TransferError> {
-    let mut out = zstd::Encoder::new(scratch(shared)?, 0).map_err(scratch_failed)?;
+fn encode(pass: &Pass, top: Option<Ownership>, lookup: Lookup) -> Result<(FsFile, File), TransferError> {
+    let mut out = zstd::Encoder::new(scratch(pass)?, 0).map_err(scratch_failed)?;
     out.include_checksum(true).map_err(scratch_failed)?;
     let mut write = |path: &str, ownership: Ownership| {
         out.write_all(format!("{}\n", serde_json::json!([path, ownership])).as_bytes()).map_err(scratch_failed)
@@ -86,9 +86,9 @@ fn encode(shared: &Shared, top: Option<Ownership>, lookup: Lookup) -> Result<(Fs
     if let Some(top) = top {
         write("", top)?;
     }
-    let mut rows = Rows::of(&shared.listing);
+    let mut rows = Rows::of(&pass.listing);
     while let Some(row) = rows.next()? {
-        if let Some(ownership) = lookup(shared, &row)? {
+        if let Some(ownership) = lookup(pass, &row)? {
             write(row.path.as_str(), ownership)?;
         }
     }
@@ -101,12 +101,12 @@ fn encode(shared: &Shared, top: Option<Ownership>, lookup: Lookup) -> Result<(Fs
 }
 
 /// Writes the target's table and reads it back, unless the target has the same table already.
-pub(super) async fn store(shared: &Arc<Shared>, top: Option<Ownership>, lookup: Lookup) -> Result<(), TransferError> {
-    let (contents, file) = shared.blocking(move |shared| encode(shared, top, lookup)).await?;
+pub(super) async fn store(pass: &Arc<Pass>, top: Option<Ownership>, lookup: Lookup) -> Result<(), TransferError> {
+    let (contents, file) = pass.blocking(move |pass| encode(pass, top, lookup)).await?;
     let path = owners_table();
-    if let Some(found) = if_present(shared.target.stat(&path).await)?
+    if let Some(found) = if_present(pass.target.stat(&path).await)?
         && found.entry.totals().bytes == file.size
-        && shared.digest_at(&shared.target, &path, &found.tag, file.size).await? == file.digest
+        && pass.digest_at(&pass.target, &path, &found.tag, file.size).await? == file.digest
     {
         return Ok(());
     }
@@ -119,7 +119,7 @@ pub(super) async fn store(shared: &Arc<Shared>, top: Option<Ownership>, lookup: 
             Ok(Bytes::from(data))
         })
     };
-    let written = Uploader::new(shared.target.clone(), path.clone(), file, Attributes::default()).run(1, read).await?;
-    let stored = shared.digest_at(&shared.target, &path, &written.tag, file.size).await?;
-    if stored == file.digest { Ok(()) } else { Err(shared.mismatch(&path)) }
+    let written = Uploader::new(pass.target.clone(), path.clone(), file, Attributes::default()).run(1, read).await?;
+    let stored = pass.digest_at(&pass.target, &path, &written.tag, file.size).await?;
+    if stored == file.digest { Ok(()) } else { Err(pass.mismatch(&path)) }
 }

@@ -90,7 +90,7 @@ impl Run {
     }
 }
 
-/// What a pass has found at both ends. [`Shared`] describes the fields.
+/// What a pass has found at both ends. [`Pass`] describes the fields.
 pub(crate) struct Listings {
     pub(crate) source: Listing,
     pub(crate) target: Listing,
@@ -100,7 +100,7 @@ pub(crate) struct Listings {
     pub(crate) top_modes: TopModes,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct Pass {
     pub(crate) job: CopyJob,
     pub(crate) sources: Vec<OpenMount>,
     pub(crate) target: Arc<dyn StorageBackend>,
@@ -139,7 +139,7 @@ pub(crate) struct Shared {
     pub(crate) target_probed: tokio::sync::Mutex<Option<std::time::Instant>>,
 }
 
-impl Shared {
+impl Pass {
     /// Also returns the commit loop of the [`Recorder`], which must be polled for as long as files are copied.
     pub(crate) fn new(
         run: Run,
@@ -153,7 +153,7 @@ impl Shared {
         let synced = (!job.is_read_only()).then(|| target.clone());
         let (recorder, record) =
             recorder(job.id.clone(), job.operation.clone(), ctx.journal.clone(), synced, flow.clone());
-        let shared = Self {
+        let pass = Self {
             steps: Steps::create(&listing_file(&ctx.journal, &job.id, "steps"))?,
             keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
             previous,
@@ -182,7 +182,7 @@ impl Shared {
             tables: listings.tables,
             source_tables: listings.source_tables,
         };
-        Ok((Arc::new(shared), record))
+        Ok((Arc::new(pass), record))
     }
 
     /// Runs `work` beside the watch for bottlenecks and `record`, the loop that [`Self::new`] has returned.
@@ -205,8 +205,8 @@ impl Shared {
         self: &Arc<Self>,
         call: impl FnOnce(&Self) -> Result<T, TransferError> + Send + 'static,
     ) -> Result<T, TransferError> {
-        let shared = self.clone();
-        blocking(move || call(&shared)).await
+        let pass = self.clone();
+        blocking(move || call(&pass)).await
     }
 
     /// Returns the page of planned writes after `after`, and advances `after`. `obstructed` selects only the writes
@@ -218,11 +218,11 @@ impl Shared {
     ) -> Result<Option<Vec<Listed>>, TransferError> {
         let cursor = after.clone();
         let (last, rows) = self
-            .blocking(move |shared| {
-                let page = shared.steps.writes.page(cursor.as_ref())?;
+            .blocking(move |pass| {
+                let page = pass.steps.writes.page(cursor.as_ref())?;
                 let (last, mut rows) = (page.last().map(|row| row.path.clone()), Vec::new());
                 for row in page {
-                    if obstructed.is_none() || obstructed == Some(shared.steps.is_obstructed(&row.path)?) {
+                    if obstructed.is_none() || obstructed == Some(pass.steps.is_obstructed(&row.path)?) {
                         rows.push(row);
                     }
                 }
@@ -453,11 +453,11 @@ impl Shared {
         let part_size = self.job.part_size;
         let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let values = self
-            .for_parts((0..count).collect(), None, |shared, number| {
+            .for_parts((0..count).collect(), None, |pass, number| {
                 let (backend, path, tag) = (backend.clone(), path.clone(), tag.clone());
                 let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
                 async move {
-                    let slot = shared.flow.admit(Load::Part, length).await?;
+                    let slot = pass.flow.admit(Load::Part, length).await?;
                     let back = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
                     let whole = back.len() as u64 == length;
                     Ok::<_, TransferError>((
