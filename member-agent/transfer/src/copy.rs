@@ -1,34 +1,39 @@
 //! A complete, verified, resumable copy of a dataset's tree.
 //!
-//! A [pass](pipeline) lists the source once and the target, [`plan`]s the difference, applies it, and checks the target against the
-//! journal. What reaches the source after the listing belongs to the next pass. New copies, mirrors and checks differ only
-//! in their [`Mode`]. The first pass over a large bucket copies most files beforehand, [`while_listing`] them.
+//! A copy runs in passes. The [`pipeline`] of a pass has six stages, each in its own module:
+//!
+//! 1. [`list`] lists the source and the target. What reaches the source afterwards belongs to the next pass.
+//! 2. [`plan`] compares both listings with the journal, and checks the limits.
+//! 3. [`mod@write`] brings files to the target. A first pass begins with that while it is still listing.
+//! 4. [`remove`] removes what has left the source.
+//! 5. [`prove`] compares the target with the journal, and accounts for every entry of both ends.
+//! 6. [`record`] makes the report, and commits.
+//!
+//! New copies, mirrors and checks differ only in their [`Mode`]. What the stages share is in [`state`].
 //!
 //! Memory: in-flight data is at most [`CopyJob::memory`], plus one buffer per local read-back. Every source read
 //! and read-back is admitted by [`crate::flow`]. Listings and the journal are on disk, paged
 //! 1,000 entries at a time.
 //!
 //! Invariants: a new copy is never partially visible; each file is read at a single version; nothing counts as done until
-//! verified by a target-side checksum or a read-back. [`mod@file`] copies one file, and [`record`] makes progress
-//! durable. Large copies lease their transfers to the other [`nodes`] of the cluster. In a mirror, [`live_tables`] and
-//! [`commits`] keep tables readable. Between buckets, the keys that are no files are copied [`verbatim`]. At the end,
-//! [`account`] puts every entry of both ends into one class.
+//! verified by a target-side checksum or a read-back.
 
 mod attributes;
 mod discard;
 mod job;
 mod list;
 mod nodes;
+mod ownership;
 mod pipeline;
 mod plan;
 mod progress;
 mod prove;
+mod record;
 mod remove;
 mod restored;
 mod resume;
 pub(crate) mod state;
 mod succession;
-mod while_listing;
 mod worker;
 mod write;
 
@@ -47,6 +52,7 @@ use self::state::buffered::Buffered;
 pub use self::state::buffered::STOP_LIMIT;
 use self::state::listings;
 pub use self::state::listings::abandon_listings;
+use self::state::run::Run;
 pub use self::worker::{NodeJob, work};
 pub use self::write::spool::clear_spool;
 use crate::TransferError;
@@ -107,7 +113,7 @@ async fn run(
         let nothing_there = job.mode == Mode::Create && kept.is_none();
         job.id = kept.unwrap_or(job.id);
         let _listings = listings::RemovedOnDrop { journal: ctx.journal.clone(), job: job.id.clone() };
-        return pipeline::run(job, ctx, sources, target, buffered, nothing_there).await;
+        return pipeline::run(Run::new(job, ctx, sources, target, buffered), nothing_there).await;
     }
     if job.mode == Mode::Check {
         // One operation may check several copies. The journal entry therefore names the server too, so that a repair
@@ -120,7 +126,7 @@ async fn run(
     }
     if job.mode.is_in_place() {
         target.wait_for_pending_calls().await?;
-        return pipeline::run(job, ctx, sources, target, buffered, false).await;
+        return pipeline::run(Run::new(job, ctx, sources, target, buffered), false).await;
     }
     // This call also waits for writes that an abandoned run in this process has left unfinished.
     let state = target.target_state().await?;
@@ -151,5 +157,5 @@ async fn run(
         Resume::Reopen => ctx.journal.set_stage(&job.id, &Stage::Copying)?,
         Resume::Continue => {}
     }
-    pipeline::run(job, ctx, sources, target, buffered, state == TargetState::Absent).await
+    pipeline::run(Run::new(job, ctx, sources, target, buffered), state == TargetState::Absent).await
 }

@@ -214,39 +214,36 @@ async fn the_result_of_an_interrupted_pass_includes_the_work_and_the_losses_of_a
         put(&source, &format!("record-{number:02}"), &tagged(&[("retain", "7y")])).await;
     }
     let (refusing, _) = without_tags(&minio);
-    for copies_while_listing in [false, true] {
-        let bench = Bench::new();
-        let context = bench.context();
-        let cancel = context.cancel.clone();
-        let progress = context.progress.subscribe();
-        let reads = AtomicUsize::new(0);
-        let pausing = Proxy::start(minio.port, move |asked| {
-            if asked.is_download() && reads.fetch_add(1, Ordering::SeqCst) >= 20 {
-                // An upload whose answer the pause cuts off would count as found equal, and not as added.
-                futures::executor::block_on(progress.clone().wait_for(|progress| progress.files_done >= 20)).ok();
-                cancel.cancel();
-            }
-            Act::Pass
-        });
-        let target = minio.location_at(refusing.port, &format!("copy-{copies_while_listing}"));
-        let job = CopyJob {
-            operation: "move".into(),
-            copies_while_listing,
-            streams: 1,
-            ..mirror(&minio.location_at(pausing.port, "source"), &target, None)
-        };
-        copy(job.clone(), context).await.unwrap_err();
-        let report = copy(job.clone(), bench.context()).await.unwrap();
-        assert!((1..FILES).contains(&report.bytes_copied), "the first run has copied some files: {report:?}");
-        assert_eq!(report.changes, Changes { added: FILES, bytes: FILES, ..Changes::default() });
-        let expected =
-            Account { source: FILES, target: FILES, copied: FILES, lost_attributes: FILES, ..Account::default() };
-        assert_eq!(account(&report), expected);
+    let bench = Bench::new();
+    let context = bench.context();
+    let cancel = context.cancel.clone();
+    let progress = context.progress.subscribe();
+    let reads = AtomicUsize::new(0);
+    let pausing = Proxy::start(minio.port, move |asked| {
+        if asked.is_download() && reads.fetch_add(1, Ordering::SeqCst) >= 20 {
+            // An upload whose answer the pause cuts off would count as found equal, and not as added.
+            futures::executor::block_on(progress.clone().wait_for(|progress| progress.files_done >= 20)).ok();
+            cancel.cancel();
+        }
+        Act::Pass
+    });
+    let target = minio.location_at(refusing.port, "copy");
+    let job = CopyJob {
+        operation: "move".into(),
+        streams: 1,
+        ..mirror(&minio.location_at(pausing.port, "source"), &target, None)
+    };
+    copy(job.clone(), context).await.unwrap_err();
+    let report = copy(job.clone(), bench.context()).await.unwrap();
+    assert!((1..FILES).contains(&report.bytes_copied), "the first run has copied some files: {report:?}");
+    assert_eq!(report.changes, Changes { added: FILES, bytes: FILES, ..Changes::default() });
+    let expected =
+        Account { source: FILES, target: FILES, copied: FILES, lost_attributes: FILES, ..Account::default() };
+    assert_eq!(account(&report), expected);
 
-        let mode = Mode::Mirror { previous: Some(report.root), rules: MirrorRules::default() };
-        let next = copy(CopyJob { mode, ..job }, bench.context()).await.unwrap();
-        assert_eq!(account(&next), Account { equal: FILES, copied: 0, ..expected });
-    }
+    let mode = Mode::Mirror { previous: Some(report.root), rules: MirrorRules::default() };
+    let next = copy(CopyJob { mode, ..job }, bench.context()).await.unwrap();
+    assert_eq!(account(&next), Account { equal: FILES, copied: 0, ..expected });
 }
 
 // Promise: sync/read-source

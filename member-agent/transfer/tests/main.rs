@@ -3,6 +3,7 @@
 #![allow(clippy::too_many_lines, reason = "a scenario is easiest to follow as one list of steps")]
 
 mod accounts;
+mod ahead;
 mod azure;
 mod changed_chunks;
 mod checksums;
@@ -35,4 +36,3 @@ mod store_features;
 mod support;
 mod tables;
 mod uploads;
-mod while_listing;

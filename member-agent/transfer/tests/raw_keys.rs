@@ -220,7 +220,7 @@ async fn every_key_is_copied_with_its_attributes_and_none_enters_the_version() {
     assert_eq!(buckets.reported(&plan.files, FileReason::Added), buckets.keys("old/"));
     assert_eq!(buckets.keys("").len() as u64, all, "a dry run writes nothing");
 
-    let first = buckets.run(CopyJob { copies_while_listing: true, ..buckets.pass(None) }).await;
+    let first = buckets.run(buckets.pass(None)).await;
     buckets.assert_equal();
     assert_eq!(buckets.keys("").len() as u64, 2 * all, "no probe stays, and nothing is written outside the target");
     assert_eq!((first.changes.added, first.totals.files, &first.files), (all, FILES.len() as u64, &Summary::default()));

@@ -1,6 +1,5 @@
 //! Syncs and cutovers of buckets whose listings take long.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -54,19 +53,66 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
     run(&up.api, "op cancel move", 0, "");
 
     // Only the scan asks for metadata. It runs again after the kill, and stops early again.
-    let asked = listings.lock().unwrap().clone();
-    let (of_scan, of_sync): (Vec<_>, Vec<_>) = asked.iter().partition(|query| query.contains("metadata"));
-    let pages: Vec<_> =
-        of_sync.into_iter().filter(|query| query.contains("token") && query.ends_with("prefix=")).collect();
-    let repeated = pages.len() - BTreeSet::from_iter(&pages).len();
-    assert!(
-        repeated <= 4 && pages.len() > 10 && of_scan.len() < 1000,
-        "{repeated} of {}, {}",
-        pages.len(),
-        of_scan.len()
-    );
+    let of_scan = listings.lock().unwrap().iter().filter(|query| query.contains("metadata")).count();
+    assert!(of_scan < 200, "{of_scan}");
     assert_eq!(old.take_requests().head, 0, "no scan has read the objects");
     assert_eq!(new.get_object("new", &theirs).unwrap(), "theirs");
+}
+
+/// A store that holds back the later pages of its listings while the flag is set.
+fn with_one_page() -> (MemoryS3, Arc<AtomicBool>) {
+    let is_held = Arc::new(AtomicBool::new(true));
+    let gate = is_held.clone();
+    let store = MemoryS3::start_with_gate(move |request| {
+        let is_later_page = request.uri.query().is_some_and(|it| it.contains("token") || it.contains("start-after"));
+        if is_later_page && gate.load(Ordering::SeqCst) { Verdict::Hold } else { Verdict::Pass }
+    });
+    (store, is_held)
+}
+
+#[track_caller]
+fn until_there(what: &str, is_there: impl Fn() -> bool) {
+    wait_for(DEADLINE, what, || is_there().then_some(()).ok_or("it is not there"));
+}
+
+// Promise: sync/copy-while-listing
+#[test]
+fn an_object_that_the_next_page_shows_to_have_the_name_of_a_directory_is_taken_back() {
+    let (old, is_held) = with_one_page();
+    old.generate("old", 999, key, b"1");
+    old.put_object("old", "last", b"an object");
+    old.put_object("old", "last/inside", b"a file");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let copy = up.folder().join("disk/d");
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    run(api, &format!("dataset create d --source s3://old {}", MemoryS3::options(&old.endpoint()).join(" ")), 0, "");
+    run(api, "sync d --to disk --name first", 0, "");
+    until_there("the last object of the first page", || copy.join("last").is_file());
+
+    is_held.store(false, Ordering::SeqCst);
+    api.complete("first");
+    assert_eq!(std::fs::read_to_string(copy.join("last/inside")).unwrap(), "a file");
+    let status = &api.get("datamigrate", "first").unwrap()["status"];
+    assert!(status["changes"]["added"] == 1000 && status["report"]["leftOut"] == 1, "{status}");
+}
+
+// Promise: sync/copy-while-listing
+#[test]
+fn a_relay_carries_files_while_its_source_is_listed() {
+    let (old, is_held) = with_one_page();
+    old.generate("old", 1100, key, b"1");
+    let new = MemoryS3::start();
+    let up = Up::start(1, &["a", "near"]);
+    let api = &up.api;
+    name_ends(api, &old, &new);
+    run(api, "sync d --to new --path / --through near --name first", 0, "");
+    until_there("a copied object", || new.get_object("new", &key(0)).is_some());
+
+    is_held.store(false, Ordering::SeqCst);
+    api.complete("first");
+    assert_eq!(new.count_objects_and_uploads("new"), (1100, 0));
+    assert_eq!(api.get("datamigrate", "first").unwrap()["status"]["plan"]["through"], "near");
 }
 
 // Promise: sync/two-listings

@@ -68,10 +68,10 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         server_side,
         keeps_owners,
         keeps_locks,
-        copies_while_listing,
         names_changes,
         samples,
         takes_all_keys,
+        copies_while_listing: _,
         number: _,
         awaits_consent: _,
         assigned: _,
@@ -98,7 +98,6 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     job.keeps_owners = keeps_owners;
     job.keeps_locks = keeps_locks;
     job.takes_all_keys = takes_all_keys;
-    job.copies_while_listing = copies_while_listing;
     job.names_changes = names_changes;
     job.sampler = samples.then_some(relay::encoded_size);
 }

@@ -24,7 +24,6 @@ mod multipart;
 mod names;
 mod open;
 mod options;
-pub(crate) mod ordered;
 mod proven;
 mod raw;
 mod resource;

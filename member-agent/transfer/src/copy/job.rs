@@ -124,8 +124,6 @@ pub struct CopyJob {
     pub keeps_owners: bool,
     /// The objects of a complete mirror get the retention dates and legal holds of the sources'. Both ends are in S3.
     pub keeps_locks: bool,
-    /// The first pass of a mirror copies the objects of a bucket while it lists them, if nothing forbids that.
-    pub copies_while_listing: bool,
     /// The report of a mirror's pass also names each file that the pass writes, renames or removes.
     pub names_changes: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
@@ -183,7 +181,6 @@ impl CopyJob {
             server_side: false,
             keeps_owners: false,
             keeps_locks: false,
-            copies_while_listing: false,
             names_changes: false,
             is_volume: false,
             umask: fluvial_base::modes::USUAL_UMASK,

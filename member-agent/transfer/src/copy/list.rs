@@ -1,8 +1,116 @@
-//! The first stage of a pass: lists the source and the target.
+//! The first stage of a pass: lists the source and the target at the same time, each of them once.
+//!
+//! [`ends`] makes the listings, or updates those that the [`last_pass`] has kept. They are then corrected for
+//! [`live_tables`], and for the keys that go along with a version ([`version_keys`]).
 
 pub(crate) mod ends;
 pub(crate) mod last_pass;
-pub(crate) mod live_tables;
-pub(crate) mod times;
-pub(crate) mod top_modes;
+mod live_tables;
 pub(crate) mod version_keys;
+
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use self::last_pass::LastPass;
+use super::job::Mode;
+use super::state::arrivals::Feed;
+use super::state::run::Run;
+use super::state::tables::Tables;
+use super::state::verbatim;
+use crate::TransferError;
+use crate::backend::local::blocking;
+use crate::flow::Step;
+use crate::records::listing::kept::Manifests;
+use crate::records::listing::{Listed, Listing};
+
+/// What a pass has found at both ends.
+pub(super) struct Listings {
+    pub(super) source: Listing,
+    pub(super) target: Listing,
+    pub(super) tables: Tables,
+    /// The manifests of the previous pass, if this pass continues with that pass's listings.
+    pub(super) last_pass: Option<Manifests>,
+    /// Whether only the paths that are known to have changed were listed.
+    pub(super) is_partial: bool,
+    pub(super) duration: Duration,
+}
+
+/// Lists both ends, and gives `feed` what it finds meanwhile. `is_absent` says that the target is known not to exist.
+pub(super) async fn list(run: &Run, is_absent: bool, feed: Feed) -> Result<Listings, TransferError> {
+    let Run { job, ctx, sources, target, .. } = run;
+    let began = Instant::now();
+    verbatim::allow(run);
+    version_keys::allow(run)?;
+    let last = take_last_pass(run).await?;
+
+    let changes = Box::pin(ends::list_changes(job, ctx, sources, target, last.as_ref())).await?;
+    let is_partial = changes.is_some();
+    let (listing, mut at_target) = match changes {
+        Some(listings) => listings,
+        None => Box::pin(list_in_full(run, is_absent, last.as_ref(), feed)).await?,
+    };
+    if Box::pin(version_keys::select(run, &listing)).await? {
+        at_target = ends::list_target(target, run.file("third"), None).await?;
+    }
+    let (tables, at_target) =
+        Box::pin(live_tables::settle(job, ctx, (sources, &listing), (target, at_target), is_partial)).await?;
+
+    let last_pass = last.map(|last| last.manifests);
+    Ok(Listings { source: listing, target: at_target, tables, last_pass, is_partial, duration: began.elapsed() })
+}
+
+async fn take_last_pass(run: &Run) -> Result<Option<LastPass>, TransferError> {
+    let job = run.job.clone();
+    let ctx = run.ctx.clone();
+    let sources = run.sources.clone();
+    blocking(move || last_pass::take(&job, &ctx, &sources)).await
+}
+
+/// Returns the listings of the source and the target.
+async fn list_in_full(
+    run: &Run,
+    is_absent: bool,
+    last: Option<&LastPass>,
+    feed: Feed,
+) -> Result<(Listing, Listing), TransferError> {
+    let Run { job, ctx, sources, target, flow, .. } = run;
+    let Feed { source: source_feed, target: target_feed } = feed;
+    let of_source = async move {
+        let on_page = move |listing: &Listing, rows: Vec<Listed>| {
+            source_feed.offer(listing, rows);
+            ControlFlow::Continue(())
+        };
+        ends::list_source(job, ctx, sources, "source", last.map(|last| last.source.clone()), &on_page).await
+    };
+    let of_target = async move {
+        let listing = if is_absent {
+            Listing::create(&run.file("target"))?
+        } else {
+            ends::list_target(target, run.file("before"), last.map(|last| last.target.clone())).await?
+        };
+        // Nobody waits for it if the pass writes nothing ahead.
+        let _ = target_feed.send(listing.clone());
+        Ok(listing)
+    };
+    let (source, target, ()) = tokio::try_join!(
+        flow.observe(Step::Source, Box::pin(of_source)),
+        flow.observe(Step::Target, Box::pin(of_target)),
+        async {
+            ask_for_top_modes(run).await;
+            Ok(())
+        },
+    )?;
+    Ok((source, target))
+}
+
+/// A first pass needs the modes of the top directories before it writes. Asking beside the listings saves it two round
+/// trips. After an error it asks again then.
+async fn ask_for_top_modes(Run { job, sources, target, flow, top_modes, .. }: &Run) {
+    if job.dry_run || matches!(job.mode, Mode::Check | Mode::Mirror { previous: Some(_), .. }) {
+        return;
+    }
+    let is_far_mirror = job.mode.is_in_place() && !target.capabilities().is_local;
+    let of_target = async { if is_far_mirror { top_modes.of_target(&**target).await } else { Ok(None) } };
+    let _ =
+        tokio::join!(flow.observe(Step::Source, top_modes.of_source(sources)), flow.observe(Step::Target, of_target));
+}

@@ -1,10 +1,10 @@
 //! Copy progress: counters updated by the streams, and the transfer rate.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_base::manifest::Totals;
-use fluvial_base::transfer::Bottleneck;
+use fluvial_base::transfer::{Bottleneck, Changes};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -73,6 +73,9 @@ pub(crate) struct Meter {
     pub(crate) unchanged: AtomicU64,
     /// The size of the whole files that this run has written, including the chunks that a relay did not send.
     pub(crate) written: AtomicU64,
+    /// The listed bytes that have turned out to be the targets of symlinks.
+    of_links: AtomicU64,
+    tally: Mutex<Changes>,
     /// Whether the totals are still growing, so that no time can be estimated.
     is_listing: AtomicBool,
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
@@ -91,6 +94,8 @@ impl Meter {
             server_side: AtomicU64::new(0),
             unchanged: AtomicU64::new(0),
             written: AtomicU64::new(0),
+            of_links: AtomicU64::new(0),
+            tally: Mutex::default(),
             is_listing: AtomicBool::new(false),
             sample: Mutex::new(None),
         }
@@ -118,19 +123,19 @@ impl Meter {
         self.sender.send_modify(|progress| progress.outage = error);
     }
 
-    /// Resets the counters for a pass.
-    pub(crate) fn start(&self, totals: Totals) {
-        self.sender.send_modify(|progress| {
-            progress.phase = Phase::Copying;
-            (progress.files_done, progress.files_total) = (0, totals.files);
-            (progress.bytes_done, progress.bytes_total) = (0, totals.bytes);
-        });
+    /// The changes that the pass has made so far.
+    pub(crate) fn tally(&self) -> MutexGuard<'_, Changes> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows the totals of a listing whose files are being copied already.
+    /// Shows that files are being copied, and the totals that the source's listing has so far.
     pub(crate) fn listed(&self, totals: Totals, has_ended: bool) {
         self.is_listing.store(!has_ended, Ordering::Relaxed);
-        self.sender.send_modify(|progress| (progress.files_total, progress.bytes_total) = (totals.files, totals.bytes));
+        self.sender.send_modify(|progress| {
+            progress.phase = Phase::Copying;
+            progress.files_total = totals.files;
+            progress.bytes_total = totals.bytes.saturating_sub(self.of_links.load(Ordering::Relaxed));
+        });
     }
 
     pub(crate) fn reused(&self, files: u64, bytes: u64) {
@@ -170,7 +175,10 @@ impl Meter {
 
     /// Subtracts `bytes` from the total, for a listed file that turned out to be a symlink.
     pub(crate) fn less(&self, bytes: u64) {
-        self.sender.send_modify(|progress| progress.bytes_total = progress.bytes_total.saturating_sub(bytes));
+        self.sender.send_modify(|progress| {
+            self.of_links.fetch_add(bytes, Ordering::Relaxed);
+            progress.bytes_total = progress.bytes_total.saturating_sub(bytes);
+        });
     }
 
     /// Subtracts `bytes` from the progress, because they have to be copied again.

@@ -1,4 +1,81 @@
-//! The fifth stage of a pass: compares the target with the journal.
+//! The fifth stage of a pass: lists the target again, compares it with the journal and the source's listing ([`verify`]),
+//! and puts every entry of both ends into one class ([`account`]).
 
 pub(crate) mod account;
-pub(crate) mod verify;
+mod verify;
+
+use std::sync::Arc;
+
+use fluvial_base::account::Account;
+use fluvial_base::manifest::{Entry, RelativePath};
+
+use self::verify::Verified;
+use super::job::Mode;
+use super::list::ends::{MAX_LOOKUPS, list_target, refreshed};
+use super::progress::Phase;
+use super::state::listings::listing_file;
+use super::state::pass::Pass;
+use super::state::verbatim;
+use crate::TransferError;
+use crate::records::listing::Listing;
+use crate::records::listing::kept::Manifests;
+
+/// What the target has after the steps of a pass.
+pub(super) struct Proof {
+    pub(super) at_target: Listing,
+    pub(super) verified: Verified,
+    /// It has only the target's side so far.
+    pub(super) account: Account,
+}
+
+/// Unless the pass `has_steps`, the first listing of the target is still current. If the pass `is_complete`, the manifest
+/// has only what the source has.
+pub(super) async fn prove(
+    pass: &Arc<Pass>,
+    last_pass: Option<Manifests>,
+    has_steps: bool,
+    is_complete: bool,
+) -> Result<Proof, TransferError> {
+    pass.meter.phase(Phase::Verifying);
+    let at_target = if has_steps { Box::pin(after_steps(pass)).await? } else { pass.at_target.clone() };
+    pass.blocking(move |pass| {
+        let verified = verify::manifest(pass, last_pass, &at_target, is_complete)?;
+        pass.journal.retain_intents(&pass.job.id, |path| !matches!(at_target.get(path), Ok(None)))?;
+        let account = account::begin(pass, &at_target, &verified.unsettled)?;
+        Ok(Proof { at_target, verified, account })
+    })
+    .await
+}
+
+/// Lists the target after the steps of the pass are done.
+async fn after_steps(pass: &Arc<Pass>) -> Result<Listing, TransferError> {
+    let file = listing_file(&pass.journal, &pass.job.id, "after");
+    let paths = pass.blocking(|pass| {
+        let paths = pass.steps.paths(MAX_LOOKUPS + 1)?;
+        if !pass.target.capabilities().has_directories() {
+            for path in &paths {
+                if involves_marker(pass, path)? {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(paths))
+    });
+    match paths.await? {
+        Some(paths) if matches!(pass.job.mode, Mode::Mirror { .. }) && !pass.job.rereads() => {
+            refreshed(&pass.target, pass.at_target.clone(), paths, file).await
+        }
+        _ => list_target(&pass.target, file, Some(pass.at_target.clone())).await,
+    }
+}
+
+/// Whether a step has written or removed the marker object of a directory, which only a listing shows.
+fn involves_marker(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
+    if verbatim::handles_marker(pass, path)? {
+        return Ok(false);
+    }
+    let has_marker = pass.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
+    let wanted = pass.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
+    let Some(wanted) = wanted else { return Ok(has_marker) };
+    Ok(has_marker || wanted.entry != Entry::DIRECTORY || !pass.listing.has_children(path)?)
+}

@@ -1,16 +1,16 @@
-//! Removes from the target what has left the source, as long as it is still what Fluvial wrote or the mirror is exact.
+//! The fourth stage of a pass: removes from the target what has left the source, as long as it is still what Fluvial wrote
+//! or the mirror is exact. The write stage uses it too, for what is in the way of a write.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use fluvial_base::file_report::FileReason;
+use fluvial_base::causes::chain;
+use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{Entry, RelativePath};
 use fluvial_base::transfer::Changes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
-use crate::copy::plan::foreign_in_tables::REMOVED;
-use crate::copy::plan::unlisted;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::{Owner, PlannedRemoval};
 use crate::copy::state::tables::for_rows_below;
@@ -21,6 +21,7 @@ use crate::records::listing::{Listed, PAGE};
 use crate::records::table_formats::order::{self, Waves};
 use crate::records::table_formats::{HUDI, Role, hudi_request};
 
+pub(super) const REMOVED: &str = "Fluvial did not write it, and the source lacks it";
 pub(super) const EDITED: &str = "it left the source, but somebody has changed it at the target, so it stays";
 
 /// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
@@ -29,7 +30,7 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
         Box::pin(remove_commits(pass, permit, if early { Which::Early } else { Which::Late })).await?;
     }
     // These go first, so that the directories around them become empty.
-    Box::pin(unlisted::remove(pass, early)).await?;
+    Box::pin(remove_unlisted(pass, early)).await?;
     let mut before = None;
     loop {
         let page = pass.steps.removals(early, before.as_ref())?;
@@ -52,6 +53,58 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
             gone.push(remove_one(pass, there, false).await?);
         }
         forget(pass, gone.into_iter().flatten().collect()).await?;
+    }
+}
+
+/// Removes the entries that no listing can hold, such as special files.
+async fn remove_unlisted(pass: &Arc<Pass>, early: bool) -> Result<(), TransferError> {
+    let mut page = pass.steps.unlisted(early, "")?;
+    while let Some(last) = page.last() {
+        let removals: Vec<_> = page.iter().map(|entry| remove_one_unlisted(pass, entry)).collect();
+        stream::iter(removals).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
+        page = pass.steps.unlisted(early, &last.path)?;
+    }
+    Ok(())
+}
+
+async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), TransferError> {
+    let (reason, message) = match pass.target.remove_unlisted(entry).await {
+        Ok(()) => {
+            pass.tally().removed_foreign += 1;
+            pass.at_target.withdraw_report(&entry.path, &entry.message)?;
+            (FileReason::Removed, REMOVED.to_owned())
+        }
+        Err(error) if error.is_transient() => return Err(error),
+        Err(error) => (FileReason::Foreign, format!("{REMOVED}, but it cannot be removed: {}", chain(&error))),
+    };
+    // A directory of the source may have this name, and then the row that it has says more.
+    if pass.listing.reason_of(&entry.path)?.is_none() {
+        pass.listing.report(&ReportedFile::new(&entry.path, reason, message))?;
+    }
+    Ok(())
+}
+
+/// Takes back the files that were written ahead, but that the complete listing has in another version or not at all. That
+/// happens to an object that has turned out to have the name of a directory, and in a table that is being written.
+pub(super) async fn take_back_outdated(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
+    loop {
+        let page = pass.blocking(|pass| pass.steps.outdated_ahead()).await?;
+        if page.is_empty() {
+            return Ok(());
+        }
+        let mut unwanted = Vec::new();
+        for path in &page {
+            pass.steps.hand_back(path)?;
+            // The planned write replaces a file that the source still has.
+            if pass.steps.writes.get(path)?.is_none_or(|row| row.entry.is_directory()) {
+                unwanted.push(path.clone());
+            }
+        }
+        let removals: Vec<_> = unwanted.iter().map(|path| pass.target.remove_file(path)).collect();
+        stream::iter(removals).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
+        forget(pass, unwanted).await?;
+        let mut tally = pass.tally();
+        tally.added = tally.added.saturating_sub(page.len() as u64);
     }
 }
 

@@ -115,13 +115,17 @@ impl Succession {
         self.in_journal(to, move |journal, to| journal.copy_files(&from, to, is_same_source)).await
     }
 
+    pub(super) fn inherits(&self) -> bool {
+        !self.earlier_jobs.is_empty() || !self.earlier_sources.is_empty() || self.described.is_some()
+    }
+
     /// Enters the inherited files into the journal. A dry run that inherits any gets a job of its own.
     pub(super) async fn inherit(&self, job: &mut CopyJob, blocks: &BlockStore) -> Result<(), TransferError> {
         if !self.journal.has_started(&job.id)? {
             // An earlier pass may have inherited files, and then stopped before it wrote anything.
             self.forget(&job.id).await?;
         }
-        if self.earlier_jobs.is_empty() && self.earlier_sources.is_empty() && self.described.is_none() {
+        if !self.inherits() {
             return Ok(());
         }
         if job.dry_run {

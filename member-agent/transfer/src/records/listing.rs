@@ -13,6 +13,7 @@ pub(crate) mod version;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
@@ -34,6 +35,13 @@ const SHADOWED: &str = "a directory has the same name";
 pub(crate) const EMPTY_SHADOWED: &str = "a directory has the same name as this empty object";
 const SUMS: &str = "SELECT COALESCE(SUM(kind <> 1), 0) AS files, COALESCE(SUM(kind = 1), 0) AS dirs,
                     COALESCE(SUM(size), 0) AS bytes FROM entries";
+
+/// Is called with each page of entries that has been added to a listing, and may break the listing off. A source that has
+/// less than one page causes no call.
+pub(crate) type OnPage<'a> = &'a (dyn Fn(&Listing, Vec<Listed>) -> ControlFlow<()> + Sync);
+
+/// The [`OnPage`] of a caller that waits for the whole listing.
+pub(crate) const IGNORE_PAGES: OnPage<'static> = &|_, _| ControlFlow::Continue(());
 
 /// Iterates over the entries of a listing in path order.
 pub(crate) type Rows<'a> = Cursor<'a, Listed>;
@@ -234,7 +242,7 @@ impl Listing {
         mounts: &'a [OpenMount],
         detail: Detail,
     ) -> BoxFuture<'a, Result<Self, TransferError>> {
-        Self::list(file, mounts, Some(detail))
+        Self::list(file, mounts, Some(detail), IGNORE_PAGES)
     }
 
     /// Lists each mount with its `source_detail`, which needs no request for single objects.
@@ -242,7 +250,7 @@ impl Listing {
     /// # Errors
     /// As [`Listing::of`].
     pub fn of_sources<'a>(file: &'a Path, mounts: &'a [OpenMount]) -> BoxFuture<'a, Result<Self, TransferError>> {
-        Self::list(file, mounts, None)
+        Self::list(file, mounts, None, IGNORE_PAGES)
     }
 
     /// Like [`Listing::of_sources`], but also takes any metadata that the stores include in their listings. A row with
@@ -252,28 +260,36 @@ impl Listing {
         Ok(listing.continue_value().expect("a listing without a limit does not break off"))
     }
 
-    /// Like [`Self::to_scan`], but breaks off with the totals so far if a mount has `most` files or more.
+    /// Like [`Self::to_scan`], but breaks off with the totals so far after a page that brings the files to `most`.
     pub(crate) async fn to_scan_up_to(
         file: &Path,
         mounts: &[OpenMount],
         most: Option<u64>,
     ) -> Result<ControlFlow<Totals, Self>, TransferError> {
         let listing = Self { takes_metadata: true, ..Self::create(file)? };
-        if Box::pin(listing.receive_some(mounts, None, most)).await?.is_break() {
+        let files = AtomicU64::new(0);
+        let count = |_: &Self, rows: Vec<Listed>| {
+            let more = rows.iter().filter(|row| !row.entry.is_directory()).count() as u64;
+            let all = files.fetch_add(more, Ordering::Relaxed) + more;
+            if most.is_some_and(|most| all >= most) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        if Box::pin(listing.receive_all(mounts, None, &count)).await?.is_break() {
             return listing.sums().map(ControlFlow::Break);
         }
         blocking(move || listing.make_tree().map(|()| ControlFlow::Continue(listing))).await
     }
 
-    fn list<'a>(
+    /// Lists all mounts into a new listing, each with its `source_detail` unless `detail` is given.
+    pub(crate) fn list<'a>(
         file: &'a Path,
         mounts: &'a [OpenMount],
         detail: Option<Detail>,
+        on_page: OnPage<'a>,
     ) -> BoxFuture<'a, Result<Self, TransferError>> {
         async move {
             let path = file.to_owned();
             let listing = Self { has_raw_keys: lists_raw_keys(mounts), ..blocking(move || Self::create(&path)).await? };
-            listing.receive_all(mounts, detail).await?;
+            let _ = listing.receive_all(mounts, detail, on_page).await?;
             blocking(move || listing.make_tree().map(|()| listing)).await
         }
         .boxed()
@@ -290,7 +306,7 @@ impl Listing {
         async move {
             let count = self.tracks_changes.then(|| self.sums()).transpose()?.map(|sums| sums.files + sums.dirs);
             let Some(count) = count.filter(|count| *count <= hash_index::MAX_ENTRIES) else {
-                return Self::list(scratch, mounts, detail).await;
+                return Self::list(scratch, mounts, detail, IGNORE_PAGES).await;
             };
             let known = self.clone();
             let read = move || known.with("read listing", |connection| HashIndex::read(connection, count as usize));
@@ -301,7 +317,7 @@ impl Listing {
                 has_raw_keys: self.has_raw_keys,
                 ..Self::create(scratch)?
             };
-            fresh.receive_all(mounts, detail).await?;
+            let _ = fresh.receive_all(mounts, detail, IGNORE_PAGES).await?;
             // The listing of a single local directory is already a tree: it has every directory, and no name twice.
             let is_tree = matches!(mounts, [only] if only.path.depth() <= 1 && only.backend.capabilities().is_local);
             blocking(move || {
@@ -322,15 +338,11 @@ impl Listing {
         .boxed()
     }
 
-    async fn receive_all(&self, mounts: &[OpenMount], detail: Option<Detail>) -> Result<(), TransferError> {
-        self.receive_some(mounts, detail, None).await.map(drop)
-    }
-
-    async fn receive_some(
+    async fn receive_all(
         &self,
         mounts: &[OpenMount],
         detail: Option<Detail>,
-        most: Option<u64>,
+        on_page: OnPage<'_>,
     ) -> Result<ControlFlow<()>, TransferError> {
         for (number, mount) in mounts.iter().enumerate() {
             if !mount.path.is_root() {
@@ -346,37 +358,38 @@ impl Listing {
                 }
                 _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
             };
-            if futures::try_join!(list, self.receive(mount, number, receiver, most))?.1.is_break() {
+            if futures::try_join!(list, self.receive(mount, number, receiver, on_page))?.1.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Stores what a mount's backend lists, and breaks off once that is `most` files.
+    /// Stores what a mount's backend lists.
     async fn receive(
         &self,
         mount: &OpenMount,
         number: usize,
         mut found: mpsc::Receiver<Found>,
-        most: Option<u64>,
+        on_page: OnPage<'_>,
     ) -> Result<ControlFlow<()>, TransferError> {
         let mut batch = Vec::new();
-        let mut files = 0;
+        let mut has_pages = false;
         while found.recv_many(&mut batch, LISTING_QUEUE).await > 0 {
             if batch.len() >= PAGE {
-                files += batch.iter().filter(|found| !found.entry.is_directory()).count() as u64;
-                self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
-                if most.is_some_and(|most| files >= most) {
+                has_pages = true;
+                let rows = self.clone().store(mount, number, std::mem::take(&mut batch)).await?;
+                if on_page(self, rows).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
         }
-        self.clone().store(mount, number, batch).await.map(ControlFlow::Continue)
+        let rest = self.clone().store(mount, number, batch).await?;
+        Ok(if has_pages { on_page(self, rest) } else { ControlFlow::Continue(()) })
     }
 
-    /// Stores a batch of entries, and what the backend has skipped so far.
-    async fn store(self, mount: &OpenMount, number: usize, batch: Vec<Found>) -> Result<(), TransferError> {
+    /// Stores a batch of entries, and what the backend has skipped so far. Returns the rows that it has written.
+    async fn store(self, mount: &OpenMount, number: usize, batch: Vec<Found>) -> Result<Vec<Listed>, TransferError> {
         let (skipped, mount) = (mount.backend.take_skipped(), mount.path.clone());
         blocking(move || {
             for file in skipped {
@@ -399,7 +412,7 @@ impl Listing {
                 }
                 rows.push(row);
             }
-            self.insert(&rows)
+            self.insert(&rows).map(|()| rows)
         })
         .await
     }

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fs::File as FsFile;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fluvial_base::file_report::ReportedFile;
@@ -37,6 +38,8 @@ pub struct Hooked {
     pub hook: Box<dyn Fn(Call<'_>) -> bool + Send + Sync>,
     /// Whether a read that begins now never ends.
     pub hangs: Box<dyn Fn() -> bool + Send + Sync>,
+    /// A listing waits after this many entries, until the function returns true.
+    pub listing_waits: Option<(usize, Box<dyn Fn() -> bool + Send + Sync>)>,
     /// How many completions are preceded by a late part from an abandoned run.
     pub late_parts: AtomicUsize,
 }
@@ -48,6 +51,7 @@ impl Hooked {
             writer: inner,
             hook: Box::new(hook),
             hangs: Box::new(|| false),
+            listing_waits: None,
             late_parts: AtomicUsize::new(0),
         }
     }
@@ -72,7 +76,23 @@ impl Reader for Hooked {
     }
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<()> {
         self.ask(Call::List)?;
-        self.reader.list(detail, found).await
+        let Some((first, may_go_on)) = &self.listing_waits else { return self.reader.list(detail, found).await };
+        let (sender, mut listed) = mpsc::channel(1);
+        let forward = async move {
+            let mut count = 0;
+            while let Some(entry) = listed.recv().await {
+                count += 1;
+                let deadline = Instant::now() + Duration::from_secs(60);
+                while count == *first && !may_go_on() {
+                    assert!(Instant::now() < deadline, "the listing has waited for a minute");
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+                if found.send(entry).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::join!(self.reader.list(detail, sender), forward).0
     }
     async fn list_prefixes(&self, _: &[&str], _: mpsc::Sender<Found>) -> Result<bool> {
         Ok(false)

@@ -178,7 +178,7 @@ pub struct Pass {
     /// Once the copy is verified, give its objects the retention dates and legal holds of the source's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_locks: bool,
-    /// The sources are large, so a first pass should copy while it lists them. Older agents list them first.
+    /// The sources are large. Agents of some earlier releases copy while they list only if this is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copies_while_listing: bool,
     /// The version can be read elsewhere too, so the pass ends if its sources do not answer.

@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use fluvial_base::manifest::{Entry, RelativePath};
+use fluvial_base::manifest::RelativePath;
 use futures::{StreamExt as _, stream};
 
 use super::last_pass::LastPass;
@@ -17,10 +17,8 @@ use crate::backend::local::blocking;
 use crate::backend::{Detail, Found, StorageBackend, raw_keys};
 use crate::copy::job::{CopyContext, CopyJob, Mode};
 use crate::copy::state::listings::listing_file;
-use crate::copy::state::pass::Pass;
-use crate::copy::state::verbatim;
 use crate::records::listing::partial::disjoint;
-use crate::records::listing::{Listed, Listing, OpenMount, PAGE};
+use crate::records::listing::{Listed, Listing, OnPage, OpenMount, PAGE};
 
 /// Single lookups replace a listing if there is at most one for this many entries. At an object store, both then cost
 /// about the same.
@@ -35,6 +33,7 @@ pub(crate) async fn list_source(
     sources: &[OpenMount],
     which: &str,
     known: Option<Listing>,
+    on_page: OnPage<'_>,
 ) -> Result<Listing, TransferError> {
     let file = |which| listing_file(&ctx.journal, &job.id, which);
     // In an object store, a prefix disappears with its last object. If the rules show that the user expects removals, a
@@ -43,6 +42,7 @@ pub(crate) async fn list_source(
         && matches!(sources, [only] if only.backend.source_detail() == Detail::Tags);
     let listed = match known {
         Some(known) => known.list_again(&file("again"), sources, None).await,
+        None if job.source_root.is_none() => Listing::list(&file(which), sources, None, on_page).await,
         None => Listing::to_read(&file(which), sources, job.source_root, &ctx.blocks).await,
     };
     let listing = match listed {
@@ -119,39 +119,6 @@ pub(crate) async fn list_changes(
         None => list_target(target, file("before"), Some(last.target.clone())).await?,
     };
     Ok(Some((listing, at_target)))
-}
-
-/// Lists the target after the steps of the pass are done.
-pub(crate) async fn after_steps(pass: &Arc<Pass>) -> Result<Listing, TransferError> {
-    let file = listing_file(&pass.journal, &pass.job.id, "after");
-    let paths = pass.blocking(|pass| {
-        let paths = pass.steps.paths(MAX_LOOKUPS + 1)?;
-        if !pass.target.capabilities().has_directories() {
-            for path in &paths {
-                if involves_marker(pass, path)? {
-                    return Ok(None);
-                }
-            }
-        }
-        Ok(Some(paths))
-    });
-    match paths.await? {
-        Some(paths) if matches!(pass.job.mode, Mode::Mirror { .. }) && !pass.job.rereads() => {
-            refreshed(&pass.target, pass.at_target.clone(), paths, file).await
-        }
-        _ => list_target(&pass.target, file, Some(pass.at_target.clone())).await,
-    }
-}
-
-/// Whether a step has written or removed the marker object of a directory, which only a listing shows.
-fn involves_marker(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
-    if verbatim::handles_marker(pass, path)? {
-        return Ok(false);
-    }
-    let has_marker = pass.at_target.get(path)?.is_some_and(|row| row.entry.is_directory() && !row.tag.0.is_empty());
-    let wanted = pass.steps.writes.get(path)?.filter(|row| row.entry.is_directory());
-    let Some(wanted) = wanted else { return Ok(has_marker) };
-    Ok(has_marker || wanted.entry != Entry::DIRECTORY || !pass.listing.has_children(path)?)
 }
 
 /// Returns a listing of the target that is up to date for `paths`. It looks the paths up in `known` if they are few,

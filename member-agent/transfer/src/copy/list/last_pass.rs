@@ -82,12 +82,13 @@ pub(crate) fn is_wanted(Pass { job, sources, listing, .. }: &Pass) -> Result<boo
 /// Keeps the listings of a pass that has recorded `manifests`. The next pass checks the `unsettled` paths again.
 pub(crate) fn keep(
     pass: &Pass,
+    last_pass: Option<Manifests>,
     at_target: &Listing,
     manifests: Manifests,
     unsettled: &[RelativePath],
     is_complete: bool,
 ) -> Result<(), TransferError> {
-    let Pass { listing, blocks, last_pass, .. } = pass;
+    let Pass { listing, blocks, .. } = pass;
     if !is_wanted(pass)? {
         return Ok(());
     }
@@ -106,12 +107,12 @@ pub(crate) fn keep(
 }
 
 /// Gives back the listings after a pass that has only planned, with the changes that it has found.
-pub(crate) fn put_back(pass: &Pass, is_complete: bool) -> Result<(), TransferError> {
+pub(crate) fn put_back(pass: &Pass, last_pass: Option<Manifests>, is_complete: bool) -> Result<(), TransferError> {
     // Only a follower's own listings count as complete. Those of another operation may be long out of date when the
     // follower's next pass uses them.
     let is_complete = is_complete && pass.job.keeps_listings;
     let are_tracked = pass.listing.tracks_changes() && pass.at_target.tracks_changes();
-    match pass.last_pass {
+    match last_pass {
         Some(last) if are_tracked => store(pass, &pass.at_target, last, is_complete),
         _ => Ok(()),
     }

@@ -20,7 +20,7 @@ use crate::copy::job::{CopyContext, CopyJob};
 use crate::copy::state::listings::listing_file;
 use crate::copy::state::tables::{Pinned, Tables, for_rows_below};
 use crate::records::listing::scope::Scope;
-use crate::records::listing::{Listed, Listing, OpenMount};
+use crate::records::listing::{IGNORE_PAGES, Listed, Listing, OpenMount};
 use crate::records::table_formats::{Commit, DELTA, Role, is_temporary};
 use crate::{Journal, TransferError};
 
@@ -172,7 +172,7 @@ impl Live {
         let fresh = match self.listing.list_prefixes(&file, sources, &prefixes).await {
             Ok(Some(fresh)) => fresh,
             Err(error) if error.is_transient() => return Err(error),
-            Ok(None) | Err(_) => ends::list_source(job, ctx, sources, which, None).await?,
+            Ok(None) | Err(_) => ends::list_source(job, ctx, sources, which, None, IGNORE_PAGES).await?,
         };
         self.tables.add(&fresh).map(|()| fresh)
     }

@@ -16,7 +16,7 @@ use crate::backend::objects::Objects;
 use crate::backend::{Detail, Reader, if_present, raw_keys};
 use crate::copy::job::Mode;
 use crate::copy::state::listings::listing_file;
-use crate::copy::state::pass::Run;
+use crate::copy::state::run::Run;
 use crate::kept::KeptVersion;
 use crate::records::listing::{Listed, Listing, OpenMount};
 

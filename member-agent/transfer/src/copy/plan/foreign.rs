@@ -1,9 +1,8 @@
-//! Handles files in a mirror that Fluvial did not write, at paths that the source has too. A pass counts and reports
-//! each such file that it replaces or takes over.
+//! Finds the files in a mirror that Fluvial did not write, at paths that the source has too.
 
 use std::sync::Arc;
 
-use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Entry, RelativePath};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -12,17 +11,13 @@ use crate::copy::remove::is_as_written;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;
 use crate::copy::state::verbatim;
-use crate::copy::write::reuse::Candidates;
 use crate::records::journal::DoneFile;
 use crate::records::listing::Listed;
 
 const REPLACES: &str = "replaces a file that Fluvial did not write";
-const REPLACED: &str = "replaced a file that Fluvial did not write";
 const MAY_REPLACE: &str = "Fluvial did not write the file at the target: it is replaced if it differs, or else taken over and \
                            later removed with the source's";
 const MAY_BE_CHANGED: &str = "the file at the target was touched since Fluvial wrote it, and is replaced if it differs";
-const TAKEN_OVER: &str =
-    "took over an equal file that Fluvial did not write; it is now changed and removed with the source's";
 const KEPT: &str = "Fluvial did not write it, and the source has a file of this name";
 
 /// Who wrote the target's file `there`, as far as the journal can tell.
@@ -131,60 +126,10 @@ pub(crate) async fn find_changed(pass: &Arc<Pass>) -> Result<u64, TransferError>
 }
 
 /// Determines the unknown owner of a target's file by reading the file's contents.
-async fn identify(pass: &Arc<Pass>, path: &RelativePath) -> Result<Owner, TransferError> {
+pub(crate) async fn identify(pass: &Arc<Pass>, path: &RelativePath) -> Result<Owner, TransferError> {
     let owner = match pass.at_target.get(path)? {
         Some(there) if !is_as_written(pass, &there).await? => Owner::Other,
         _ => Owner::Fluvial,
     };
     pass.steps.set_owner(path, owner).map(|()| owner)
-}
-
-/// Returns the owner of the target's file that a row is about to replace. The owner stays unknown if the copy will read
-/// that file later anyway.
-pub(crate) async fn before_write(
-    pass: &Arc<Pass>,
-    row: &Listed,
-    candidates: &Candidates,
-) -> Result<Owner, TransferError> {
-    let Some(there) = &candidates.there else { return Ok(Owner::Fluvial) };
-    let is_compared =
-        matches!((&row.entry, &there.entry), (Entry::File(new), Entry::File(old)) if new.size == old.size);
-    match pass.steps.owner(&row.path)? {
-        Owner::Unknown if !is_compared => Box::pin(identify(pass, &row.path)).await,
-        owner => Ok(owner),
-    }
-}
-
-/// Records that a row was written over the file of `owner`.
-pub(crate) fn written(pass: &Pass, row: &Listed, candidates: &Candidates, owner: Owner) -> Result<(), TransferError> {
-    let recorded = candidates.recorded.as_ref().and_then(|done| done.entry.digest());
-    let was_as_written = recorded.is_some() && candidates.there_digest.get() == Some(&recorded);
-    if owner == Owner::Fluvial || was_as_written {
-        return Ok(());
-    }
-    pass.journal.record_replaced(&pass.job.id, &row.path)
-}
-
-/// Records that the file of `owner` was found equal to a row.
-pub(crate) fn found_equal(pass: &Pass, row: &Listed, owner: Owner) -> Result<(), TransferError> {
-    if owner != Owner::Other {
-        return Ok(());
-    }
-    pass.tally().taken_over += 1;
-    pass.listing.add_to_report(&ReportedFile::new(&row.path, FileReason::Compared, TAKEN_OVER))
-}
-
-/// Adds the replaced files of other people to the report, including those from earlier runs that ended without a
-/// report.
-pub(crate) fn report_replaced(pass: &Pass) -> Result<(), TransferError> {
-    let mut after = None;
-    loop {
-        let page = pass.journal.replaced(&pass.job.id, after.as_ref())?;
-        let Some(last) = page.last() else { return Ok(()) };
-        after = Some(last.clone());
-        pass.tally().replaced_foreign += page.len() as u64;
-        for path in page {
-            pass.listing.add_to_report(&ReportedFile::new(path, FileReason::Changed, REPLACED))?;
-        }
-    }
 }

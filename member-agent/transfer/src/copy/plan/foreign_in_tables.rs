@@ -15,6 +15,7 @@ use fluvial_base::transfer::{Changes, MirrorRules};
 
 use crate::TransferError;
 use crate::backend::raw_keys;
+use crate::copy::remove::REMOVED;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;
 use crate::copy::state::tables::{Tables, for_rows_below};
@@ -22,7 +23,6 @@ use crate::records::listing::Listed;
 use crate::records::table_formats::{ICEBERG, Role, is_temporary};
 
 pub(crate) const STAYS: &str = "Fluvial did not write it, and readers of its table or marked directory see it";
-pub(crate) const REMOVED: &str = "Fluvial did not write it, and the source lacks it";
 const COMMIT: &str = "Fluvial did not write this commit, so nothing is written to its table";
 const WITHHELD: &str = "withheld, because its table has a commit that Fluvial did not write";
 
@@ -54,9 +54,8 @@ pub(crate) struct ForeignInTables<'a> {
 }
 
 impl<'a> ForeignInTables<'a> {
-    pub(crate) fn new(pass: &'a Pass) -> Result<Self, TransferError> {
+    pub(crate) fn new(pass: &'a Pass, tables: &'a Tables) -> Result<Self, TransferError> {
         let rules = pass.job.mode.rules();
-        let tables = &pass.source_tables;
         let mut filters = Vec::new();
         for (source, mount) in pass.job.sources.iter().zip(&pass.sources) {
             let (location, filter) = (&source.location, &source.location.selection.filter);

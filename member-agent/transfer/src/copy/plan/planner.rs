@@ -14,10 +14,11 @@ use crate::TransferError;
 use crate::backend::{Detail, Tag, raw_keys};
 use crate::copy::job::{Mode, Verify};
 use crate::copy::remove::EDITED;
+use crate::copy::state::modes::final_mode;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::{Owner, Resemblance};
+use crate::copy::state::tables::Tables;
 use crate::copy::state::verbatim;
-use crate::copy::write::directories::final_mode;
 use crate::records::journal::{Done, DoneFile};
 use crate::records::listing::scope::Scope;
 use crate::records::listing::{Listed, Listing, PAGE, Rows, tag_in};
@@ -39,11 +40,11 @@ fn is_key_in_refused_directory(pass: &Pass, path: &RelativePath) -> Result<bool,
 }
 
 /// Fills [`Pass::steps`] and returns their sums.
-pub(crate) fn plan(pass: &Pass) -> Result<(Changes, Traffic), TransferError> {
+pub(crate) fn plan(pass: &Pass, source_tables: &Tables) -> Result<(Changes, Traffic), TransferError> {
     if let Mode::Mirror { previous: Some(root), .. } = pass.job.mode {
         record_manifest(pass, root)?;
     }
-    let (estimate, in_tables) = (Estimate::new(pass), ForeignInTables::new(pass)?);
+    let (estimate, in_tables) = (Estimate::new(pass), ForeignInTables::new(pass, source_tables)?);
     let mut planner = Planner { pass, changes: Changes::default(), in_previous: 0, estimate, in_tables };
     let Pass { listing, at_target, .. } = pass;
     if at_target.tracks_changes() {

@@ -4,18 +4,15 @@
 //! An exact mirror loses those that the source lacks, like any other file. Invariant: nothing is removed that may hold
 //! other entries, because no limit could count those.
 
-use std::sync::Arc;
-
-use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::transfer::Changes;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::foreign_in_tables::{ForeignInTables, REMOVED};
+use super::foreign_in_tables::ForeignInTables;
 use super::retained::{FOREIGN, LOST_AND_FOUND, Retained};
 use crate::TransferError;
 use crate::backend::skipped::{self, NOT_UTF8};
 use crate::copy::job::Mode;
+use crate::copy::remove::REMOVED;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::verbatim;
 use crate::records::listing::Listed;
@@ -103,34 +100,6 @@ fn plan_removal(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
     pass.steps.remove_unlisted(entry, is_in_the_way)?;
     if pass.job.dry_run {
         pass.listing.report(&ReportedFile::new(&entry.path, FileReason::Removed, REMOVED))?;
-    }
-    Ok(())
-}
-
-/// Carries out the planned removals: the `early` ones, which writes wait for, or the others.
-pub(crate) async fn remove(pass: &Arc<Pass>, early: bool) -> Result<(), TransferError> {
-    let mut page = pass.steps.unlisted(early, "")?;
-    while let Some(last) = page.last() {
-        let removals: Vec<_> = page.iter().map(|entry| remove_one(pass, entry)).collect();
-        stream::iter(removals).buffer_unordered(pass.job.streams).try_collect::<()>().await?;
-        page = pass.steps.unlisted(early, &last.path)?;
-    }
-    Ok(())
-}
-
-async fn remove_one(pass: &Pass, entry: &ReportedFile) -> Result<(), TransferError> {
-    let (reason, message) = match pass.target.remove_unlisted(entry).await {
-        Ok(()) => {
-            pass.tally().removed_foreign += 1;
-            pass.at_target.withdraw_report(&entry.path, &entry.message)?;
-            (FileReason::Removed, REMOVED.to_owned())
-        }
-        Err(error) if error.is_transient() => return Err(error),
-        Err(error) => (FileReason::Foreign, format!("{REMOVED}, but it cannot be removed: {}", chain(&error))),
-    };
-    // A directory of the source may have this name, and then the row that it has says more.
-    if pass.listing.reason_of(&entry.path)?.is_none() {
-        pass.listing.report(&ReportedFile::new(&entry.path, reason, message))?;
     }
     Ok(())
 }

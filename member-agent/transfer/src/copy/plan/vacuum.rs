@@ -19,7 +19,7 @@ use crate::TransferError;
 use crate::copy::remove;
 use crate::copy::state::pass::Pass;
 use crate::copy::state::steps::Owner;
-use crate::copy::state::tables::for_rows_below;
+use crate::copy::state::tables::{Tables, for_rows_below};
 use crate::records::listing::Listed;
 use crate::records::table_formats::{Commit, DELTA, LANCE, Role};
 
@@ -36,7 +36,11 @@ struct Losing {
 }
 
 /// If a plan would remove too many files, stops counting the removals that are routine maintenance of tables.
-pub(crate) async fn excuse(pass: &Arc<Pass>, planned: &mut Changes) -> Result<(), TransferError> {
+pub(crate) async fn excuse(
+    pass: &Arc<Pass>,
+    source_tables: Arc<Tables>,
+    planned: &mut Changes,
+) -> Result<(), TransferError> {
     let Some(rules) = pass.job.mode.rules() else { return Ok(()) };
     let removes_too_many = |plan: &Changes| {
         matches!(rules.refusal(plan), Some(Refusal::TooManyDeletions | Refusal::TooManyRecentDeletions))
@@ -45,10 +49,11 @@ pub(crate) async fn excuse(pass: &Arc<Pass>, planned: &mut Changes) -> Result<()
         return Ok(());
     }
     if rules.max_delete.is_none() {
-        planned.vacuumed += pass.blocking(foreign_in_tables).await?;
+        let tables = source_tables.clone();
+        planned.vacuumed += pass.blocking(move |pass| foreign_in_tables(pass, &tables)).await?;
     }
     let mut doubtful = Vec::new();
-    for table in pass.blocking(losing_tables).await? {
+    for table in pass.blocking(move |pass| losing_tables(pass, &source_tables)).await? {
         let evidence = if rules.max_delete.is_none() { Some(evidence(pass, &table).await?) } else { None };
         for there in table.removals {
             match &evidence {
@@ -69,11 +74,11 @@ pub(crate) async fn excuse(pass: &Arc<Pass>, planned: &mut Changes) -> Result<()
 
 /// Counts the foreign files that the pass removes from the source's tables. They are often most of a table, as after an undo,
 /// and the option `deleteForeign` is the consent to their removal.
-fn foreign_in_tables(pass: &Pass) -> Result<u64, TransferError> {
+fn foreign_in_tables(pass: &Pass, source_tables: &Tables) -> Result<u64, TransferError> {
     let mut count = 0;
     for early in [true, false] {
         remove::for_files(pass, early, |there| {
-            let is_in_table = pass.source_tables.around(&there.path).next().is_some();
+            let is_in_table = source_tables.around(&there.path).next().is_some();
             count += u64::from(is_in_table && pass.steps.owner(&there.path)? == Owner::Other);
             Ok(())
         })?;
@@ -90,8 +95,8 @@ fn defer(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {
 
 /// Finds the tables that lose files. Tables that lose their newest commit are left out, because no vacuum removes that
 /// commit.
-fn losing_tables(pass: &Pass) -> Result<Vec<Losing>, TransferError> {
-    let (tables, mut removals) = (&pass.source_tables, BTreeMap::<_, Vec<_>>::new());
+fn losing_tables(pass: &Pass, tables: &Tables) -> Result<Vec<Losing>, TransferError> {
+    let mut removals = BTreeMap::<_, Vec<_>>::new();
     if tables.is_empty() {
         return Ok(Vec::new());
     }

@@ -1,4 +1,4 @@
-//! The last step of a pass: compares the target's listing with the journal and the source's listing, and builds the manifest
+//! Compares the target's listing with the journal and the source's listing, and builds the manifest
 //! of what the target has.
 
 use std::cell::RefCell;
@@ -9,9 +9,10 @@ use fluvial_base::manifest::{Built, Edit, Entry, RelativePath, Root, TreeBuilder
 use crate::TransferError;
 use crate::backend::raw_keys;
 use crate::copy::list::last_pass;
+use crate::copy::state::modes::{OWNER, final_mode};
 use crate::copy::state::pass::Pass;
-use crate::copy::write::directories::{OWNER, final_mode};
 use crate::error::NAMED_PATHS;
+use crate::records::listing::kept::Manifests;
 use crate::records::listing::scope::{MAX_CHANGES, Scope};
 use crate::records::listing::{Listed, Listing, built};
 
@@ -27,9 +28,14 @@ pub(crate) struct Verified {
 
 /// Builds the manifest of the target. A file that differs from what was written fails a new copy, and is reported for a
 /// mirror.
-pub(crate) fn manifest(pass: &Pass, at_target: &Listing, is_complete: bool) -> Result<Verified, TransferError> {
+pub(crate) fn manifest(
+    pass: &Pass,
+    last_pass: Option<Manifests>,
+    at_target: &Listing,
+    is_complete: bool,
+) -> Result<Verified, TransferError> {
     let (blocks, scope) = (&pass.blocks, Scope::of(&pass.listing, at_target)?);
-    if let (Some(last), Scope::Only(paths)) = (pass.last_pass, &scope) {
+    if let (Some(last), Scope::Only(paths)) = (last_pass, &scope) {
         let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
         let mut listed_edits = edits.clone();
         let unsettled = compare(pass, at_target, &scope, is_complete, |path, entry, as_listed| {

@@ -100,16 +100,4 @@ impl Pass {
         let (backend, path) = self.source(row);
         Box::pin(blame_after(error, &**backend, &path, &others, read)).await
     }
-
-    /// Aborts the upload of a file that has failed. What refused the file may refuse this too, and the journal then
-    /// keeps the upload for the next pass.
-    pub(crate) async fn give_up_failed(&self, path: &RelativePath) -> Result<(), TransferError> {
-        match self.give_up_any(path).await {
-            Err(error) if error.backend_refusing_file().is_some() => {
-                tracing::warn!(%path, error = &error as &dyn std::error::Error, "an unfinished upload remains");
-                Ok(())
-            }
-            done => done,
-        }
-    }
 }

@@ -14,20 +14,18 @@ pub(crate) fn listing_file(journal: &Journal, job: &str, which: &str) -> PathBuf
 
 /// Removes the listings of a job; they are recreated when needed.
 pub(crate) fn remove_listings(journal: &Journal, job: &str) {
-    for which in ["source", "version", "target", "before", "after", "steps", "again", "second", "third", "early"] {
+    let current = ["source", "version", "target", "before", "after", "steps", "again", "second", "third"];
+    let of_earlier_releases = ["early", "queue", "queue-wal"];
+    for which in current.into_iter().chain(of_earlier_releases) {
         // Best effort: missing or leftover files are harmless.
         let _ = std::fs::remove_file(listing_file(journal, job, which));
     }
 }
 
-/// Removes the files from which a stopped pass would resume its listing, once that pass will not be resumed. Does nothing
-/// while the job is running.
+/// Removes the listings of a stopped pass that will not be resumed. Does nothing while the job is running.
 pub fn abandon_listings(journal: &Journal, job: &str) {
-    let Ok(_idle) = journal.lock(job).try_lock_owned() else { return };
-    remove_listings(journal, job);
-    for which in ["queue", "queue-wal"] {
-        // Only a first pass that copied while it listed has these.
-        let _ = std::fs::remove_file(listing_file(journal, job, which));
+    if let Ok(_idle) = journal.lock(job).try_lock_owned() {
+        remove_listings(journal, job);
     }
 }
 

@@ -10,7 +10,19 @@ use fluvial_base::modes::{self, FILE_MODE};
 use super::pass::Pass;
 use crate::TransferError;
 use crate::backend::Attributes;
+use crate::copy::job::Mode;
 use crate::records::listing::Listed;
+
+/// Read, write and search for the owner.
+pub(crate) const OWNER: u32 = 0o700;
+
+/// The mode that a real directory gets at the end. A mirror's owner always keeps the right to list it, because later
+/// passes need that. On a remote server the owner also keeps the right to write, because the mode cannot be relaxed
+/// there for a single call.
+pub(crate) fn final_mode(pass: &Pass, mode: u32) -> u32 {
+    let kept = if pass.target.capabilities().is_local { 0o500 } else { OWNER };
+    if matches!(pass.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
+}
 
 /// Which entries of a source have a mode of their own.
 #[derive(PartialEq)]

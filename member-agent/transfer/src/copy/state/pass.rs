@@ -1,40 +1,35 @@
-//! What the planner and all streams of a pass share: listings, limits on memory and streams, and the tally.
+//! What a pass knows once it has listings, and how its stages read files at either end.
+//!
+//! The machinery that only writes need is in [`Writer`](crate::copy::write::writer::Writer).
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile};
-use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
+use fluvial_base::manifest::{Digest, Entry, RelativePath};
 use fluvial_base::transfer::Changes;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::buffered::Buffered;
-use super::listings::listing_file;
+use super::run::Run;
 use super::steps::Steps;
 use super::tables::Tables;
 use crate::backend::damage::read_or_blame_file;
 use crate::backend::local::{LocalBackend, blocking};
-use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys, written_mode};
-use crate::copy::job::{CopyContext, CopyJob, Mode, Verify};
-use crate::copy::list::top_modes::TopModes;
-use crate::copy::nodes::{Cluster, Pool};
+use crate::backend::objects::Objects;
+use crate::backend::{Detail, Reader, StorageBackend, Tag, raw_keys};
+use crate::copy::job::{CopyJob, Verify};
 use crate::copy::progress::Meter;
-use crate::copy::restored::Restored;
-use crate::copy::write::recorder::{Recorder, recorder};
-use crate::copy::write::spool::Spool;
-use crate::flow::{End, Flow, Load, Step, Turn};
+use crate::flow::{Flow, Load, Step, Turn};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::{Keeper, KeptVersion, Method};
-use crate::records::journal::{Done, DoneFile, Journal, Outcome};
-use crate::records::listing::kept::Manifests;
+use crate::records::journal::{DoneFile, Journal};
 use crate::records::listing::{Listed, Listing, OpenMount};
 use crate::{BlockStore, Location, TransferError};
 
-/// How many files of a pass may have a [`Delta`](crate::copy::write::delta::Delta) at the same time.
-const DELTAS: usize = 16;
 /// Shorter data is hashed inline, which is cheaper than using a blocking thread.
 const HASH_INLINE: usize = 128 << 10;
 
@@ -60,144 +55,67 @@ impl From<TransferError> for FileError {
     }
 }
 
-/// A run of a job, with its opened ends.
-#[derive(Clone)]
-pub(crate) struct Run {
-    pub(crate) job: CopyJob,
-    pub(crate) ctx: CopyContext,
-    pub(crate) sources: Vec<OpenMount>,
-    pub(crate) target: Arc<dyn StorageBackend>,
-    pub(crate) buffered: Buffered,
-}
-
-impl Run {
-    fn source_end(&self) -> End {
-        self.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local)
-    }
-
-    pub(crate) fn flow(&self) -> Arc<Flow> {
-        Flow::new(self.job.limits(), self.source_end(), End::of(&*self.target))
-    }
-
-    /// The last complete copy of the job's series. A job that works in place uses it only if that copy is the job's own
-    /// target.
-    fn previous(&self) -> Result<Option<Previous>, TransferError> {
-        let Self { job, ctx, .. } = self;
-        let last = job.series.as_ref().map(|series| ctx.journal.last_of(series)).transpose()?.flatten();
+impl Previous {
+    /// A job that works in place uses the last copy of its series only if that copy is the job's own target.
+    fn of(job: &CopyJob, journal: &Journal) -> Result<Option<Self>, TransferError> {
+        let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
         let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());
-        last.map(|(id, uri)| Ok(Previous { job: id, backend: Location { uri, ..job.target.clone() }.open()? }))
-            .transpose()
+        last.map(|(id, uri)| Ok(Self { job: id, backend: Location { uri, ..job.target.clone() }.open()? })).transpose()
     }
-}
-
-/// What a pass has found at both ends. [`Pass`] describes the fields.
-pub(crate) struct Listings {
-    pub(crate) source: Listing,
-    pub(crate) target: Listing,
-    pub(crate) last_pass: Option<Manifests>,
-    pub(crate) tables: Tables,
-    pub(crate) source_tables: Tables,
-    pub(crate) top_modes: TopModes,
 }
 
 pub(crate) struct Pass {
     pub(crate) job: CopyJob,
     pub(crate) sources: Vec<OpenMount>,
     pub(crate) target: Arc<dyn StorageBackend>,
+
     pub(crate) journal: Journal,
     pub(crate) blocks: BlockStore,
-    pub(crate) recorder: Recorder,
-    pub(crate) meter: Meter,
-    pub(crate) buffered: Buffered,
-    pub(crate) spool: Spool,
-    pub(crate) streams: Arc<Semaphore>,
-    pub(crate) flow: Arc<Flow>,
-    pub(crate) top_modes: TopModes,
-    /// One permit for each file that is compared with its old version, or assembled from it.
-    pub(crate) deltas: Arc<Semaphore>,
     pub(crate) previous: Option<Previous>,
+    pub(crate) keeper: Option<Keeper>,
+
     /// The source's entries that are to be copied. This listing also holds the pass's report.
     pub(crate) listing: Listing,
     /// What the target had when the pass began.
     pub(crate) at_target: Listing,
-    /// The manifests of the previous pass, if this pass continues with that pass's listings.
-    pub(crate) last_pass: Option<Manifests>,
-    pub(crate) steps: Steps,
-    /// Whether the target has kept the tags of the first object that was written with tags.
-    pub(crate) shows_tags: tokio::sync::OnceCell<bool>,
-    pub(crate) restored: Restored,
     pub(crate) tables: Tables,
-    /// The tables that have entries in `listing`. It is empty unless the job updates a mirror.
-    pub(crate) source_tables: Tables,
-    pub(crate) keeper: Option<Keeper>,
-    pub(crate) cluster: Option<Arc<dyn Cluster>>,
-    /// Set once the plan has turned out to have enough work for several machines.
-    pub(crate) pool: OnceLock<Arc<Pool>>,
-    /// Counts the changes that the pass has made so far.
-    pub(crate) tally: Mutex<Changes>,
+    pub(crate) steps: Steps,
+
+    pub(crate) meter: Arc<Meter>,
+    pub(crate) flow: Arc<Flow>,
+    pub(crate) streams: Arc<Semaphore>,
+    pub(crate) buffered: Buffered,
     /// When the last successful probe of the target began.
     pub(crate) target_probed: tokio::sync::Mutex<Option<std::time::Instant>>,
 }
 
 impl Pass {
-    /// Also returns the commit loop of the [`Recorder`], which must be polled for as long as files are copied.
     pub(crate) fn new(
-        run: Run,
-        flow: Arc<Flow>,
-        meter: Meter,
-        listings: Listings,
-    ) -> Result<(Arc<Self>, impl Future<Output = Result<(), TransferError>> + use<>), TransferError> {
-        let previous = run.previous()?;
-        let spool = Spool::open(&run.ctx.journal, &run.job.id, run.source_end() != End::Local);
-        let Run { job, ctx, sources, target, buffered } = run;
-        let synced = (!job.is_read_only()).then(|| target.clone());
-        let (recorder, record) =
-            recorder(job.id.clone(), job.operation.clone(), ctx.journal.clone(), synced, flow.clone());
-        let pass = Self {
-            steps: Steps::create(&listing_file(&ctx.journal, &job.id, "steps"))?,
+        run: &Run,
+        listing: Listing,
+        at_target: Listing,
+        tables: Tables,
+        steps: Steps,
+    ) -> Result<Arc<Self>, TransferError> {
+        let Run { job, ctx, .. } = run;
+        Ok(Arc::new(Self {
+            job: job.clone(),
+            sources: run.sources.clone(),
+            target: run.target.clone(),
+            journal: ctx.journal.clone(),
+            blocks: ctx.blocks.clone(),
+            previous: Previous::of(job, &ctx.journal)?,
             keeper: job.keep.as_ref().map(|keep| Keeper::open(keep, &ctx.blocks)).transpose()?,
-            previous,
-            streams: Arc::new(Semaphore::new(flow.most_parts)),
-            flow,
-            top_modes: listings.top_modes,
-            last_pass: listings.last_pass,
-            deltas: Arc::new(Semaphore::new(DELTAS)),
-            tally: Mutex::default(),
+            listing,
+            at_target,
+            tables,
+            steps,
+            meter: run.meter.clone(),
+            flow: run.flow.clone(),
+            streams: Arc::new(Semaphore::new(run.flow.most_parts)),
+            buffered: run.buffered.clone(),
             target_probed: tokio::sync::Mutex::default(),
-            spool,
-            journal: ctx.journal,
-            blocks: ctx.blocks,
-            cluster: ctx.cluster,
-            pool: OnceLock::new(),
-            shows_tags: tokio::sync::OnceCell::new(),
-            restored: ctx.restored,
-            job,
-            sources,
-            target,
-            recorder,
-            meter,
-            buffered,
-            listing: listings.source,
-            at_target: listings.target,
-            tables: listings.tables,
-            source_tables: listings.source_tables,
-        };
-        Ok((Arc::new(pass), record))
-    }
-
-    /// Runs `work` beside the watch for bottlenecks and `record`, the loop that [`Self::new`] has returned.
-    pub(crate) async fn supervise<T>(
-        &self,
-        record: impl Future<Output = Result<(), TransferError>>,
-        work: impl Future<Output = Result<T, TransferError>>,
-    ) -> Result<T, TransferError> {
-        // The recorder's loop ends only with an error. That error is the cause of any other, so it takes priority.
-        tokio::select! {
-            biased;
-            Err(error) = record => Err(error),
-            result = work => result,
-            never = self.flow.watch(|bottleneck| self.meter.limited_by(bottleneck)) => match never {},
-        }
+        }))
     }
 
     /// Runs a call that uses the listings or the journal on a blocking thread.
@@ -209,32 +127,33 @@ impl Pass {
         blocking(move || call(&pass)).await
     }
 
-    /// Returns the page of planned writes after `after`, and advances `after`. `obstructed` selects only the writes
-    /// that wait for a removal, or only the others.
+    /// Returns the page of planned writes after `after`, without those that were written ahead, and advances `after`.
+    /// `obstructed` selects only the writes that wait for a removal, or only the others.
     pub(crate) async fn next_writes(
         self: &Arc<Self>,
         after: &mut Option<RelativePath>,
         obstructed: Option<bool>,
     ) -> Result<Option<Vec<Listed>>, TransferError> {
         let cursor = after.clone();
-        let (last, rows) = self
-            .blocking(move |pass| {
-                let page = pass.steps.writes.page(cursor.as_ref())?;
-                let (last, mut rows) = (page.last().map(|row| row.path.clone()), Vec::new());
-                for row in page {
-                    if obstructed.is_none() || obstructed == Some(pass.steps.is_obstructed(&row.path)?) {
-                        rows.push(row);
-                    }
+        let read = move |Self { steps, .. }: &Self| {
+            let page = steps.writes.page(cursor.as_ref())?;
+            let last = page.last().map(|row| row.path.clone());
+            let written = steps.written_ahead_among(&page)?;
+            let mut rows = Vec::new();
+            for row in page.into_iter().filter(|row| !written.contains(&row.path)) {
+                if obstructed.is_none() || obstructed == Some(steps.is_obstructed(&row.path)?) {
+                    rows.push(row);
                 }
-                Ok((last, rows))
-            })
-            .await?;
+            }
+            Ok((last, rows))
+        };
+        let (last, rows) = self.blocking(read).await?;
         *after = last;
         Ok(after.is_some().then_some(rows))
     }
 
     pub(crate) fn tally(&self) -> MutexGuard<'_, Changes> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.meter.tally()
     }
 
     pub(crate) fn report(&self, path: &RelativePath, reason: FileReason, message: &str) -> Result<(), TransferError> {
@@ -281,6 +200,18 @@ impl Pass {
             && <dyn Reader>::tag_identifies_contents(&*self.target, &there.tag)
     }
 
+    /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
+    /// plans can call it.
+    pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
+        if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
+            return None;
+        }
+        let source = &*self.sources.get(row.mount)?.backend;
+        let target = Objects::behind(&*self.target)?;
+        let source = KeptVersion::behind(source).map_or(source, KeptVersion::copy);
+        (matches!(row.entry, Entry::File(_)) && target.proves_copies_from(Objects::behind(source)?)).then_some(target)
+    }
+
     /// Classifies an error of the source.
     pub(crate) fn source_error(&self, error: TransferError) -> FileError {
         match (&error, error.unreadable_file()) {
@@ -308,35 +239,6 @@ impl Pass {
         if data.len() as u64 == length { Ok(data) } else { Err(FileError::Changed) }
     }
 
-    /// Records that `entry` was transferred to the target for a row. Report the attributes that it has lost first: only
-    /// then are they recorded with it, and outlast the pass.
-    pub(crate) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
-        let work = self.work_of_writing(row)?;
-        self.done_by(work, row, entry, target_tag).await
-    }
-
-    /// The counts of a row that is written in full.
-    pub(crate) fn work_of_writing(&self, row: &Listed) -> Result<Changes, TransferError> {
-        let replaces = self.at_target.get(&row.path)?.is_some_and(|there| !there.entry.is_directory())
-            || self.in_previous(&row.path)?.is_some();
-        let bytes = row.entry.totals().bytes;
-        Ok(Changes { added: u64::from(!replaces), changed: u64::from(replaces), bytes, ..Changes::default() })
-    }
-
-    /// Like [`Self::done`], for an entry that has got to the target by some other `work`.
-    pub(crate) async fn done_by(
-        &self,
-        work: Changes,
-        row: &Listed,
-        entry: Entry,
-        target_tag: Tag,
-    ) -> Result<(), TransferError> {
-        let file = DoneFile { path: row.path.clone(), entry, source_tag: row.revision(self.detail(row)), target_tag };
-        self.flow.time(Step::Record, self.recorder.record(self.handled(file, work)?)).await?;
-        self.meter.file_done();
-        Ok(())
-    }
-
     /// Remembers a change for the report, if the job is to name them. The first message for a change stays.
     pub(crate) fn name_change(
         &self,
@@ -345,29 +247,6 @@ impl Pass {
         message: &str,
     ) -> Result<(), TransferError> {
         if self.job.names_changes { self.listing.name_change(path, reason, message) } else { Ok(()) }
-    }
-
-    /// The record of a file, with the loss that the report has for it.
-    pub(crate) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
-        let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
-        let drops_them = self.target.capabilities().has_directories() && !self.job.keeps_owners;
-        if has_special_bits && drops_them && self.job.mode != Mode::Check {
-            self.report(
-                &file.path,
-                FileReason::MetadataDropped,
-                "its setuid or setgid bit is kept only with --keep-owners",
-            )?;
-        }
-        let kinds =
-            [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
-        if let Some((_, reason)) = kinds.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory()) {
-            self.name_change(&file.path, reason, "")?;
-        }
-        let reported = self.listing.row_of(file.path.as_str())?;
-        let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
-        // What a folder's file loses is reported by every listing. What an object loses shows only when it is written.
-        let keeps_loss = work.compared > 0 && self.sources.iter().any(|mount| mount.backend.keeps_attributes());
-        Ok(Done::Handled(file, Box::new(Outcome { work, loss, keeps_loss })))
     }
 
     pub(crate) fn in_previous(&self, path: &RelativePath) -> Result<Option<DoneFile>, TransferError> {
@@ -453,11 +332,12 @@ impl Pass {
         let part_size = self.job.part_size;
         let count = usize::try_from(size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let values = self
-            .for_parts((0..count).collect(), None, |pass, number| {
+            .for_parts((0..count).collect(), None, |number| {
+                let flow = self.flow.clone();
                 let (backend, path, tag) = (backend.clone(), path.clone(), tag.clone());
                 let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
                 async move {
-                    let slot = pass.flow.admit(Load::Part, length).await?;
+                    let slot = flow.admit(Load::Part, length).await?;
                     let back = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;
                     let whole = back.len() as u64 == length;
                     Ok::<_, TransferError>((
@@ -476,10 +356,10 @@ impl Pass {
     /// Runs `step` for the given parts, as many at once as there are streams. `turn` is released when the last part has
     /// begun.
     pub(crate) async fn for_parts<T: Send + 'static, E: From<TransferError> + Send + 'static, F>(
-        self: &Arc<Self>,
+        &self,
         numbers: Vec<usize>,
         turn: Option<Turn>,
-        step: impl Fn(Arc<Self>, usize) -> F,
+        step: impl Fn(usize) -> F,
     ) -> Result<Vec<T>, E>
     where
         F: Future<Output = Result<T, E>> + Send + 'static,
@@ -489,7 +369,7 @@ impl Pass {
         for number in numbers {
             let stream = self.streams.clone().acquire_owned().await;
             let stream = stream.map_err(|_| TransferError::Cancelled { op: "copy" })?;
-            let step = step(self.clone(), number);
+            let step = step(number);
             set.spawn(async move {
                 let result = step.await;
                 drop(stream);

@@ -1,5 +1,6 @@
 //! The plan of a pass on disk: the entries to write, and those to remove.
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
@@ -9,7 +10,7 @@ use rusqlite::{OptionalExtension as _, ToSql, params};
 use crate::TransferError;
 use crate::backend::raw_keys;
 use crate::records::journal::DoneFile;
-use crate::records::listing::{Listed, Listing, PAGE, path_at, tag_in};
+use crate::records::listing::{DIRECTORY, Listed, Listing, PAGE, columns, path_at, tag_in};
 
 const SCHEMA: &str = "
     CREATE TABLE removals (
@@ -22,6 +23,7 @@ const SCHEMA: &str = "
     CREATE TABLE retained (key BLOB PRIMARY KEY, path TEXT NOT NULL) WITHOUT ROWID;
     CREATE TABLE moved (key BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE TABLE owners (key BLOB PRIMARY KEY, path TEXT NOT NULL, is_foreign INTEGER NOT NULL) WITHOUT ROWID;
+    CREATE TABLE ahead (key BLOB PRIMARY KEY, path TEXT NOT NULL, mtime INTEGER NOT NULL, tag TEXT NOT NULL) WITHOUT ROWID;
     CREATE INDEX by_size ON removals (planned_for, size, mtime);
     CREATE INDEX by_tag ON removals (planned_for, source_tag);
     CREATE INDEX by_digest ON removals (digest, renamed);";
@@ -66,6 +68,47 @@ impl Steps {
     fn path(&self, sql: &str, values: &[&dyn ToSql]) -> Result<Option<RelativePath>, TransferError> {
         self.writes.with("read plan", |connection| {
             connection.prepare_cached(sql)?.query_row(values, |row| path_at(row, 0)).optional()
+        })
+    }
+
+    /// Records that these files are written before the plan exists, so that the planned writes leave them out. Returns
+    /// those that had no such record, since a store may list an object twice.
+    pub(crate) fn write_ahead(&self, rows: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
+        self.writes.with("write plan", |connection| {
+            let transaction = connection.transaction()?;
+            let mut insert = transaction.prepare_cached("INSERT OR IGNORE INTO ahead VALUES (?1, ?2, ?3, ?4)")?;
+            let mut new = Vec::with_capacity(rows.len());
+            for row in rows {
+                let (_, _, mtime, ..) = columns(&row.entry);
+                if insert.execute(params![row.path.sort_key(), row.path.as_str(), mtime, row.tag.0])? > 0 {
+                    new.push(row);
+                }
+            }
+            drop(insert);
+            transaction.commit().map(|()| new)
+        })
+    }
+
+    /// Leaves a file to the planned writes after all.
+    pub(crate) fn hand_back(&self, path: &RelativePath) -> Result<(), TransferError> {
+        self.execute("DELETE FROM ahead WHERE key = ?1", params![path.sort_key()]).map(drop)
+    }
+
+    /// The paths that were written ahead, from the first to the last row of a sorted page.
+    pub(crate) fn written_ahead_among(&self, page: &[Listed]) -> Result<HashSet<RelativePath>, TransferError> {
+        let Some((first, last)) = page.first().zip(page.last()) else { return Ok(HashSet::new()) };
+        self.writes.with("read plan", |connection| {
+            let mut statement = connection.prepare_cached("SELECT path FROM ahead WHERE key BETWEEN ?1 AND ?2")?;
+            statement.query_map([first.path.sort_key(), last.path.sort_key()], |row| path_at(row, 0))?.collect()
+        })
+    }
+
+    /// Up to a page of the files that were written ahead, but that the plan does not write in that version.
+    pub(crate) fn outdated_ahead(&self) -> Result<Vec<RelativePath>, TransferError> {
+        let sql = "SELECT ahead.path FROM ahead LEFT JOIN entries USING (key)
+                   WHERE entries.tag IS NOT ahead.tag OR entries.mtime <> ahead.mtime OR entries.kind = ?1 LIMIT ?2";
+        self.writes.with("read plan", |connection| {
+            connection.prepare_cached(sql)?.query_map(params![DIRECTORY, PAGE as i64], |row| path_at(row, 0))?.collect()
         })
     }
 

@@ -17,7 +17,8 @@ use fluvial_base::own_names::RAW_KEYS;
 use fluvial_base::transfer::{Changes, MirrorRules};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::pass::{Pass, Run};
+use super::pass::Pass;
+use super::run::Run;
 use crate::TransferError;
 use crate::backend::objects::Objects;
 use crate::backend::objects::key_shapes::Support;
@@ -34,7 +35,7 @@ const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a rel
 const OWN_REMOVALS: &str = "(SELECT key, path FROM removals WHERE key NOT IN (SELECT key FROM owners))";
 
 /// Makes both ends list their raw keys, if the pass can copy them. Tables of owners hold none, and
-/// [`crate::copy::list::version_keys`] decides for versions.
+/// [`version_keys`](crate::copy::list::version_keys) decides for versions.
 pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
     if job.source_root.is_none() && job.mode != Mode::Check && !job.keeps_owners {
         let target: Arc<dyn Reader> = target.clone();

@@ -12,7 +12,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use crate::TransferError;
 use crate::backend::advice::ARCHIVED_CODE;
 use crate::backend::bucket::Restore;
+use crate::copy::restored::Restored;
 use crate::copy::state::pass::Pass;
+use crate::copy::state::run::Run;
 use crate::records::listing::{Listed, PAGE};
 
 /// How many days a restored object stays readable. An object that is not copied in that time must be restored, and paid
@@ -22,7 +24,7 @@ const BATCH_FILES: u64 = 1_000_000;
 const BATCH_BYTES: u64 = 10 << 40;
 const CONCURRENT_REQUESTS: usize = 32;
 
-pub(crate) async fn restore(pass: &Pass) -> Result<Restores, TransferError> {
+pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores, TransferError> {
     let (mut restores, mut after) = (Restores::default(), String::new());
     let Some(tier) = pass.job.restore else { return Ok(restores) };
     loop {
@@ -35,7 +37,7 @@ pub(crate) async fn restore(pass: &Pass) -> Result<Restores, TransferError> {
         }
         let taken = fitting(&restores, rows.iter().map(Listed::size));
         restores.queued += (rows.len() - taken) as u64;
-        let requests: Vec<_> = rows[..taken].iter().map(|row| request(pass, row, tier)).collect();
+        let requests: Vec<_> = rows[..taken].iter().map(|row| request(pass, restored, row, tier)).collect();
         let answers: Vec<_> = stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect().await?;
         for (row, answer) in rows.iter().zip(answers) {
             match answer {
@@ -63,9 +65,14 @@ fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
 }
 
 /// Asks the source to restore one object. Returns `None` if that is impossible, and adds the reason to the report.
-async fn request(pass: &Pass, row: &Listed, tier: RestoreTier) -> Result<Option<Restore>, TransferError> {
+async fn request(
+    pass: &Pass,
+    restored: &Restored,
+    row: &Listed,
+    tier: RestoreTier,
+) -> Result<Option<Restore>, TransferError> {
     let (source, path) = pass.source(row);
-    let is_repeated = pass.restored.has(&row.path);
+    let is_repeated = restored.has(&row.path);
     let asked = source.as_bucket().map(|bucket| {
         if is_repeated { bucket.restore_again(&path, tier, DAYS) } else { bucket.restore(&path, tier, DAYS) }
     });
@@ -76,7 +83,7 @@ async fn request(pass: &Pass, row: &Listed, tier: RestoreTier) -> Result<Option<
                 "it was archived again before it was copied; pause the lifecycle rule that archives it".to_owned()
             }
             Ok(state) => {
-                pass.restored.add(&row.path);
+                restored.add(&row.path);
                 return Ok(Some(state));
             }
             // The object was deleted, so the next listing will not include it.
@@ -91,11 +98,11 @@ async fn request(pass: &Pass, row: &Listed, tier: RestoreTier) -> Result<Option<
 
 /// Adds advice to the error of a pass that writes into an archive class and must read its own objects back. Restoring
 /// objects would not help there.
-pub(crate) fn with_advice(pass: &Pass, mut error: TransferError) -> TransferError {
+pub(crate) fn with_advice(run: &Run, mut error: TransferError) -> TransferError {
     if let TransferError::Refused { backend, code, advice, .. } = &mut error
         && code.as_str() == ARCHIVED_CODE
-        && backend.as_str() == pass.target.name()
-        && pass.job.target.option("storage_class").is_some()
+        && backend.as_str() == run.target.name()
+        && run.job.target.option("storage_class").is_some()
     {
         *advice = "an archived object cannot be read back to verify it, or kept for a version; \
                    choose another storage class, and let a lifecycle rule archive the copy";

@@ -12,6 +12,7 @@ use fluvial_base::manifest::RelativePath;
 use tokio::task::JoinSet;
 
 use super::file::{record_intents, spawn_copies};
+use super::writer::Writer;
 use crate::TransferError;
 use crate::copy::remove;
 use crate::copy::state::pass::{Pass, settle_all};
@@ -116,11 +117,11 @@ fn outdated(pass: &Pass, row: &Listed) -> Result<Option<Listed>, TransferError> 
 }
 
 /// Writes the groups of commits in order. Each group starts only when the previous group is durable.
-pub(crate) async fn write(pass: &Arc<Pass>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
+pub(crate) async fn write(writer: &Arc<Writer>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
     for page in waves.iter().flat_map(|wave| wave.chunks(PAGE)) {
         let (page, mut set) = (page.to_vec(), JoinSet::new());
-        let rows = pass.blocking(move |pass| admit(pass, &page)).await?;
-        spawn_copies(pass, &mut set, rows).await?;
+        let rows = writer.blocking(move |writer| admit(writer, &page)).await?;
+        spawn_copies(writer, &mut set, rows).await?;
         settle_all(&mut set).await?;
     }
     Ok(())
@@ -128,7 +129,8 @@ pub(crate) async fn write(pass: &Arc<Pass>, waves: &[Vec<RelativePath>]) -> Resu
 
 /// Returns the rows of the commits that may be written. The other commits are reported as withheld, which also holds
 /// back the pass's removals.
-fn admit(pass: &Pass, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
+fn admit(writer: &Writer, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
+    let pass = &writer.pass;
     let (mut rows, mut lacking) = (Vec::new(), HashMap::new());
     for path in paths {
         let Some((row, Commit { table, role, .. })) = pass.steps.writes.get(path)?.zip(Commit::at(path)) else {
@@ -153,7 +155,7 @@ fn admit(pass: &Pass, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferErr
             rows.push(row);
         }
     }
-    record_intents(pass, rows.iter().map(|row| row.path.clone()).collect()).map(|()| rows)
+    record_intents(writer, rows.iter().map(|row| row.path.clone()).collect()).map(|()| rows)
 }
 
 pub(crate) fn withhold_marker(pass: &Pass, path: &RelativePath) -> Result<(), TransferError> {

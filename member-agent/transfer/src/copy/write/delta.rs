@@ -18,11 +18,12 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::reuse::Candidates;
+use super::writer::Writer;
 use crate::TransferError;
 use crate::backend::StorageBackend;
 use crate::backend::local::blocking;
 use crate::backend::relay::{Chunk, ChunkRequest, Chunks};
-use crate::copy::state::pass::{FileError, Pass, hash, version};
+use crate::copy::state::pass::{FileError, hash, version};
 use crate::flow::{Load, Slot, Step};
 use crate::hashing::chunks::{STEP, average_size, read_chunks};
 use crate::records::listing::Listed;
@@ -66,13 +67,13 @@ impl Delta {
     }
 }
 
-impl Pass {
+impl Writer {
     /// The backend that has an earlier version of a file, and that version's size.
     fn old_version(&self, candidates: &Candidates) -> Option<(Arc<dyn StorageBackend>, u64)> {
-        let (backend, entry) = if self.job.mode.is_in_place() {
-            (&self.target, &candidates.there.as_ref()?.entry)
+        let (backend, entry) = if self.pass.job.mode.is_in_place() {
+            (&self.pass.target, &candidates.there.as_ref()?.entry)
         } else {
-            (&self.previous.as_ref()?.backend, &candidates.in_previous.as_ref()?.entry)
+            (&self.pass.previous.as_ref()?.backend, &candidates.in_previous.as_ref()?.entry)
         };
         let Entry::File(file) = entry else { return None };
         Some((backend.clone(), file.size))
@@ -80,14 +81,14 @@ impl Pass {
 
     /// Compares a file with its old version. Returns `None` if all of it is to be transferred.
     pub(crate) async fn delta(&self, row: &Listed, candidates: &Candidates) -> Result<Option<Arc<Delta>>, FileError> {
-        let ((source, below), size) = (self.source(row), row.size());
+        let ((source, below), size) = (self.pass.source(row), row.size());
         let Some((relay, (old, old_size))) = source.as_relay().zip(self.old_version(candidates)) else {
             return Ok(None);
         };
         if size.min(old_size) < SMALLEST_FILE {
             return Ok(None);
         }
-        let (largest, part_size) = (size.max(old_size), self.part_size(size));
+        let (largest, part_size) = (size.max(old_size), self.pass.part_size(size));
         let segment = largest.div_ceil(SEGMENTS).max(SMALLEST_SEGMENT).next_multiple_of(part_size);
         let (average_size, tag) = (average_size(largest), version(&row.tag).cloned());
         let of_new = ChunkRequest { path: below, tag, range: 0..size, average_size, part_size: Some(part_size) };
@@ -96,11 +97,11 @@ impl Pass {
         let tables = (of_new.most_chunks() + of_old.most_chunks()) as u64 * BYTES_PER_CHUNK;
         let (of_new, of_old) = (segments(&of_new, segment), segments(&of_old, segment));
         let memory = tables + of_old.len() as u64 * STEP;
-        if self.job.memory.is_some_and(|most| memory > most) {
+        if self.pass.job.memory.is_some_and(|most| memory > most) {
             return Ok(None);
         }
         let turn = self.deltas.clone().acquire_owned().await.map_err(|_| TransferError::Cancelled { op: "copy" })?;
-        let _memory = self.flow.memory(memory).await?;
+        let _memory = self.pass.flow.memory(memory).await?;
 
         // An older agent or an unreadable old version ends the comparison without an error.
         let cut_new = try_join_all(of_new.iter().map(|request| async { relay.chunks(request).await?.ok_or(None) }));
@@ -109,7 +110,7 @@ impl Pass {
         let (in_new, in_old) = match tokio::try_join!(cut_new, cut_old) {
             Ok(both) => both,
             Err(None) => return Ok(None),
-            Err(Some(error)) => return Err(self.source_error(error)),
+            Err(Some(error)) => return Err(self.pass.source_error(error)),
         };
         let parts = in_new.iter().flat_map(|segment| &segment.parts).copied().collect();
         let matches = blocking(move || Ok(matches(placed(of_new, in_new), placed(of_old, in_old)))).await?;
@@ -126,14 +127,14 @@ impl Pass {
         length: u64,
     ) -> Result<(Bytes, Slot), FileError> {
         // Twice the length is reserved, because the pieces and the assembled part are in memory together.
-        let slot = self.flow.admit(Load::Part, 2 * length).await?;
+        let slot = self.pass.flow.admit(Load::Part, 2 * length).await?;
         let (data, reused) = slot.run(Step::Source, self.assemble(row, delta, offset..offset + length)).await?;
-        let digest = self.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
+        let digest = self.pass.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
         if delta.parts.get((offset / delta.part_size) as usize) == Some(&digest) {
             delta.reused.fetch_add(reused, Ordering::Relaxed);
             return Ok((data, slot));
         }
-        Ok((slot.run(Step::Source, self.read(row, offset, length)).await?, slot))
+        Ok((slot.run(Step::Source, self.pass.read(row, offset, length)).await?, slot))
     }
 
     /// Returns a part, and how many of its bytes are from the old version.
@@ -146,7 +147,7 @@ impl Pass {
             {
                 return Ok((piece, length));
             }
-            self.read(row, range.start, length).await.map(|piece| (piece, 0))
+            self.pass.read(row, range.start, length).await.map(|piece| (piece, 0))
         };
         let mut pieces = futures::stream::iter(pieces(&delta.matches, part)).map(read).buffered(PIECES);
         while let Some((piece, of_old)) = pieces.try_next().await? {

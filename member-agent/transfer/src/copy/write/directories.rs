@@ -12,14 +12,13 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::TransferError;
 use crate::backend::{Detail, Tag};
-use crate::copy::job::Mode;
+use crate::copy::state::modes::{OWNER, final_mode};
 use crate::copy::state::pass::Pass;
+use crate::copy::state::top_modes::TopModes;
 use crate::copy::state::verbatim;
 use crate::records::journal::{Done, DoneFile};
-use crate::records::listing::{Listed, top_mode};
+use crate::records::listing::Listed;
 
-/// Read, write and search for the owner.
-pub(crate) const OWNER: u32 = 0o700;
 /// How many directories of an object store are looked up or created at the same time.
 const CONCURRENT_REQUESTS: usize = 32;
 
@@ -28,25 +27,17 @@ fn has_real_directories(pass: &Pass) -> bool {
     pass.target.capabilities().has_directories()
 }
 
-/// The mode that a real directory gets at the end. A mirror's owner always keeps the right to list it, because later
-/// passes need that. On a remote server the owner also keeps the right to write, because the mode cannot be relaxed
-/// there for a single call.
-pub(crate) fn final_mode(pass: &Pass, mode: u32) -> u32 {
-    let kept = if pass.target.capabilities().is_local { 0o500 } else { OWNER };
-    if matches!(pass.job.mode, Mode::Mirror { .. }) { mode | kept } else { mode }
-}
-
 /// Gives the target's top directory the mode of the source's top directory, which no manifest records. An existing
 /// directory never gets more permissions than it has.
-pub(crate) async fn create_top(pass: &Pass) -> Result<(), TransferError> {
+pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), TransferError> {
     let (target, top) = (&pass.target, RelativePath::root());
     let job = &pass.job;
-    let stated = *pass.top_modes.source.get_or_try_init(|| top_mode(&pass.sources)).await?;
+    let stated = top_modes.of_source(&pass.sources).await?;
     let obeys_umask = job.mode.is_in_place() && has_real_directories(pass) && !job.sources.is_empty();
     let default = obeys_umask.then(|| modes::unstated(DIRECTORY_MODE, None, job.umask));
     let Some(mut mode) = stated.or(default) else { return Ok(()) };
     if job.mode.is_in_place()
-        && let Some(existing) = *pass.top_modes.target.get_or_try_init(|| target.directory_mode(&top)).await?
+        && let Some(existing) = top_modes.of_target(&**target).await?
     {
         match stated.map_or(Some(existing), |source| modes::narrowed_top(existing, source)) {
             Some(narrowed) if narrowed != existing => mode = narrowed,

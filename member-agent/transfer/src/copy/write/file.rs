@@ -14,15 +14,17 @@ use bytes::Bytes;
 use fluvial_base::file_report::FileReason;
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::delta::Delta;
+use super::foreign;
 use super::leased::Offered;
 use super::reuse::Candidates;
 use super::server_side::Copied;
+use super::writer::Writer;
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Found, Tag, Written};
 use crate::copy::job::Mode;
-use crate::copy::plan::foreign;
 use crate::copy::state::buffered::deliver;
 use crate::copy::state::pass::{FileError, Pass, hash, settle};
 use crate::copy::state::steps::Owner;
@@ -46,33 +48,37 @@ enum Outcome {
 
 /// Records in the journal that the pass intends to write these paths. An intent marks a path as Fluvial's, so paths
 /// that hold somebody else's file are skipped.
-pub(crate) fn record_intents(pass: &Pass, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+pub(crate) fn record_intents(writer: &Writer, paths: Vec<RelativePath>) -> Result<(), TransferError> {
+    let Pass { job, journal, steps, .. } = &*writer.pass;
+    if !job.shares_target && job.mode.rules().is_none() {
+        return Ok(());
+    }
     let mut own = Vec::with_capacity(paths.len());
     for path in paths {
-        if pass.steps.owner(&path)? != Owner::Other {
+        if writer.has_empty_target || steps.owner(&path)? != Owner::Other {
             own.push(path);
         }
     }
-    pass.journal.record_intents(&pass.job.id, &own)
+    journal.record_intents(&job.id, &own)
 }
 
 /// Starts the copy of each file once there is room for it in `set`.
 pub(crate) async fn spawn_copies(
-    pass: &Arc<Pass>,
+    writer: &Arc<Writer>,
     set: &mut JoinSet<Result<(), TransferError>>,
     files: Vec<Listed>,
 ) -> Result<(), TransferError> {
-    for group in batch::divide(pass, files).await? {
-        while set.len() >= pass.open_files()
+    for group in batch::divide(writer, files).await? {
+        while set.len() >= writer.open_files()
             && let Some(joined) = set.join_next().await
         {
             settle(joined)?;
         }
-        let pass = pass.clone();
+        let writer = writer.clone();
         set.spawn(async move {
-            for row in batch::copy(&pass, group).await? {
-                let copied = copy_entry(pass.clone(), row).await;
-                pass.buffered.before_failing(copied.as_ref().err()).await;
+            for row in batch::copy(&writer, group).await? {
+                let copied = copy_entry(&writer, row).await;
+                writer.pass.buffered.before_failing(copied.as_ref().err()).await;
                 copied?;
             }
             Ok(())
@@ -82,25 +88,37 @@ pub(crate) async fn spawn_copies(
 }
 
 /// Copies a file or symlink, or reports why it cannot.
-async fn copy_entry(pass: Arc<Pass>, mut row: Listed) -> Result<(), TransferError> {
-    let (candidates, listed_size) = (pass.candidates(&row)?, row.size());
-    let owner = foreign::before_write(&pass, &row, &candidates).await?;
+async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), TransferError> {
+    let pass = &writer.pass;
+    let (candidates, listed_size) = (writer.candidates(&row)?, row.size());
+    let owner = foreign::before_write(pass, &row, &candidates).await?;
     let mut outcome =
-        Box::pin(pass.attempt(&row, &candidates)).await.map_err(|error| pass.unless_in_doubt(&row, error));
+        Box::pin(writer.attempt(&row, &candidates)).await.map_err(|error| writer.unless_in_doubt(&row, error));
+    if let Some(ahead) = &writer.ahead {
+        match outcome {
+            // A lost node may still write the file, which the planned writes could not know.
+            Err(FileError::Skipped(reason @ FileReason::Changing, why)) => {
+                pass.steps.hand_back(&row.path)?;
+                return pass.report(&row.path, reason, &why);
+            }
+            Ok(_) => {}
+            Err(error) => return leave_to_plan(pass, ahead, &row.path, error),
+        }
+    }
     if matches!(outcome, Err(FileError::Changed))
         && pass.job.source_root.is_none()
         && pass.tables.commit(&row).is_some()
     {
-        outcome = Box::pin(pass.attempt_pinned(&row, &candidates)).await;
+        outcome = Box::pin(writer.attempt_pinned(&row, &candidates)).await;
     }
     let attempts = if row.size() > pass.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
     for attempt in 1..attempts {
         if !matches!(outcome, Err(FileError::Changed)) || pass.job.source_root.is_some() {
             break;
         }
-        pass.give_up_any(&row.path).await?;
+        writer.give_up_any(&row.path).await?;
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
-        outcome = Box::pin(pass.attempt_current(&mut row, &candidates)).await;
+        outcome = Box::pin(writer.attempt_current(&mut row, &candidates)).await;
         if outcome.is_ok() && pass.detail(&row) == Detail::Full {
             // Forget the source's tag, because another write within the same tick of the file system's clock would not
             // change it.
@@ -108,21 +126,21 @@ async fn copy_entry(pass: Arc<Pass>, mut row: Listed) -> Result<(), TransferErro
         }
     }
     if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && pass.detail(&row) == Detail::Full {
-        pass.give_up_any(&row.path).await?;
-        outcome = Box::pin(pass.attempt_appended(&mut row, &candidates)).await;
+        writer.give_up_any(&row.path).await?;
+        outcome = Box::pin(writer.attempt_appended(&mut row, &candidates)).await;
     }
     if matches!(outcome, Ok(Outcome::Written | Outcome::Patched(_))) {
-        foreign::written(&pass, &row, &candidates, owner)?;
+        foreign::written(pass, &row, &candidates, owner)?;
     }
     match outcome {
-        Ok(Outcome::Reused) => return foreign::found_equal(&pass, &row, owner),
-        Ok(Outcome::Written) => return pass.count_written(&row, &candidates, 0),
-        Ok(Outcome::Patched(reused)) => return pass.count_written(&row, &candidates, reused),
+        Ok(Outcome::Reused) => return foreign::found_equal(pass, &row, owner),
+        Ok(Outcome::Written) => return writer.count_written(&row, &candidates, 0),
+        Ok(Outcome::Patched(reused)) => return writer.count_written(&row, &candidates, reused),
         Err(FileError::Skipped(reason, message)) if pass.job.mode != Mode::Check || pass.job.is_read_only() => {
             pass.report(&row.path, reason, &message)?;
         }
         Err(FileError::Other(error)) => {
-            if let Some(error) = verbatim::leave_out_if_refused(&pass, &row.path, error)? {
+            if let Some(error) = verbatim::leave_out_if_refused(pass, &row.path, error)? {
                 pass.report_refusal(&row.path, error).await?;
             }
         }
@@ -143,29 +161,47 @@ async fn copy_entry(pass: Arc<Pass>, mut row: Listed) -> Result<(), TransferErro
             pass.report(&row.path, reason, "it changed during every attempt to read it")?;
         }
     }
-    pass.give_up_failed(&row.path).await?;
+    writer.give_up_failed(&row.path).await?;
     if pass.job.mode.is_in_place() && pass.steps.keep_old_name(&row.path)? {
         pass.tally().held_back += 1;
     }
     Ok(())
 }
 
-impl Pass {
+/// Hands back a file that could not be written ahead. What its failure means may depend on the whole listing, for example
+/// on whether it belongs to a table.
+fn leave_to_plan(
+    pass: &Pass,
+    ahead: &CancellationToken,
+    path: &RelativePath,
+    error: FileError,
+) -> Result<(), TransferError> {
+    match error {
+        // The outage has been waited for already.
+        FileError::Other(error) if error.is_transient() => return Err(error),
+        // Other files would probably fail too, after they have been read for nothing.
+        FileError::Other(error) if !error.refuses_file() => ahead.cancel(),
+        _ => {}
+    }
+    pass.steps.hand_back(path)
+}
+
+impl Writer {
     fn count_written(&self, row: &Listed, candidates: &Candidates, reused: u64) -> Result<(), TransferError> {
-        self.meter.written.fetch_add(row.entry.totals().bytes, Ordering::Relaxed);
-        let mut tally = self.tally();
+        self.pass.meter.written.fetch_add(row.entry.totals().bytes, Ordering::Relaxed);
+        let mut tally = self.pass.tally();
         tally.bytes += row.entry.totals().bytes.saturating_sub(reused);
         if candidates.there.is_some() || candidates.in_previous.is_some() {
             tally.changed += 1;
         } else {
             tally.added += 1;
         }
-        if self.job.mode == Mode::Check { self.report(&row.path, FileReason::Repaired, "") } else { Ok(()) }
+        if self.pass.job.mode == Mode::Check { self.pass.report(&row.path, FileReason::Repaired, "") } else { Ok(()) }
     }
 
     /// Copies the version of the file that the listing shows.
     async fn attempt(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
-        if self.job.server_side {
+        if self.pass.job.server_side {
             match Box::pin(self.copy_in_store(row, candidates)).await? {
                 Some(Copied::New) => return Ok(Outcome::Written),
                 Some(Copied::Known) => return Ok(Outcome::Reused),
@@ -175,7 +211,7 @@ impl Pass {
         if self.reuse_without_download(row, candidates).await? {
             return Ok(Outcome::Reused);
         }
-        if self.job.is_read_only() || row.mount == Listed::NOWHERE {
+        if self.pass.job.is_read_only() || row.mount == Listed::NOWHERE {
             return Err(FileError::Changed);
         }
         let Entry::File(listed) = row.entry else { return self.link(row, row.entry.clone()).await };
@@ -185,27 +221,33 @@ impl Pass {
         if let Some(delta) = Box::pin(self.delta(row, candidates)).await? {
             return Box::pin(self.patch(row, &delta, candidates)).await;
         }
-        if listed.size > self.part_size(listed.size) {
-            let _open = self.flow.open_large().await;
+        if listed.size > self.pass.part_size(listed.size) {
+            let _open = self.pass.flow.open_large().await;
             let described = async { tokio::try_join!(self.describe(row), self.attributes(row)) };
-            let (Entry::File(file), attributes) = self.flow.observe(Step::Source, described).await? else {
+            let (Entry::File(file), attributes) = self.pass.flow.observe(Step::Source, described).await? else {
                 return Err(FileError::Changed);
             };
             self.large(row, &file, &attributes, None).await?;
             return Ok(Outcome::Written);
         }
         let Offered::Here(_lease) = self.offer_file(row, candidates).await? else { return Ok(Outcome::Written) };
-        let slot = self.flow.admit(Load::File, listed.size).await?;
-        let (backend, path) = self.source(row);
+        let slot = self.pass.flow.admit(Load::File, listed.size).await?;
+        let (backend, path) = self.pass.source(row);
         let (entry, attributes, data) = if let Some(data) = self.spool.read(row, 0, listed.size).await {
             (self.describe(row).await?, self.attributes(row).await?, data)
         } else if backend.source_detail() == Detail::Tags {
-            let read = self.read_source(row, || backend.read_listed(&path, &row.tag, listed.size));
-            slot.run(Step::Source, self.buffered.read(read)).await.map_err(|error| self.source_error(error))?
+            let read = self.pass.read_source(row, || backend.read_listed(&path, &row.tag, listed.size));
+            slot.run(Step::Source, self.pass.buffered.read(read))
+                .await
+                .map_err(|error| self.pass.source_error(error))?
         } else {
-            (row.entry.clone(), Attributes::default(), slot.run(Step::Source, self.read(row, 0, listed.size)).await?)
+            (
+                row.entry.clone(),
+                Attributes::default(),
+                slot.run(Step::Source, self.pass.read(row, 0, listed.size)).await?,
+            )
         };
-        let entry = if self.detail(row) == Detail::Full { row.entry.clone() } else { entry };
+        let entry = if self.pass.detail(row) == Detail::Full { row.entry.clone() } else { entry };
         self.write_whole(row, entry, &attributes, (data, slot), candidates).await
     }
 
@@ -218,7 +260,7 @@ impl Pass {
     ) -> Result<Outcome, FileError> {
         let Entry::File(file) = self.describe(row).await? else { return Err(FileError::Changed) };
         let attributes = self.attributes(row).await?;
-        if file.size > self.part_size(file.size) {
+        if file.size > self.pass.part_size(file.size) {
             self.large(row, &file, &attributes, Some(delta)).await?;
         } else {
             let read = self.read_changed(row, delta, 0, file.size).await?;
@@ -227,18 +269,18 @@ impl Pass {
                 return Ok(outcome);
             }
         }
-        self.meter.unchanged.fetch_add(delta.reused().min(file.size), Ordering::Relaxed);
+        self.pass.meter.unchanged.fetch_add(delta.reused().min(file.size), Ordering::Relaxed);
         Ok(Outcome::Patched(delta.reused()))
     }
 
     /// Copies a commit file that has changed at the source since the listing, from the contents that were saved in
     /// memory then. The current contents may name data files that this pass does not copy.
     async fn attempt_pinned(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
-        let Some(pinned) = self.tables.pinned.get(&row.path) else {
+        let Some(pinned) = self.pass.tables.pinned.get(&row.path) else {
             let why = "this commit was replaced or removed after its table was listed";
             return Err(FileError::Skipped(FileReason::Changing, why.to_owned()));
         };
-        let read = (pinned.data.clone(), self.flow.admit(Load::File, row.size()).await?);
+        let read = (pinned.data.clone(), self.pass.flow.admit(Load::File, row.size()).await?);
         self.write_whole(row, pinned.entry.clone(), &pinned.attributes, read, candidates).await
     }
 
@@ -249,26 +291,26 @@ impl Pass {
         candidates: &Candidates,
     ) -> Result<Outcome, FileError> {
         let vanished = || FileError::Skipped(FileReason::Vanished, "it left the source before it was read".to_owned());
-        let (backend, path) = self.source(row);
+        let (backend, path) = self.pass.source(row);
         let found = match backend.describe(&path).await {
             Ok(found) if !found.entry.is_directory() => found,
             Ok(_) | Err(TransferError::NotFound { .. }) => return Err(vanished()),
             Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => {
                 return Err(vanished());
             }
-            Err(error) => return Err(self.source_error(error)),
+            Err(error) => return Err(self.pass.source_error(error)),
         };
         (row.entry, row.tag) = (found.entry, found.tag);
-        let part_size = self.part_size(row.size());
+        let part_size = self.pass.part_size(row.size());
         if row.size() > part_size || !matches!(row.entry, Entry::File(_)) {
             return self.attempt(row, &self.candidates(row)?).await;
         }
         // Read the metadata and the contents in one call, which gives a busy writer the least time to interfere. Leave
         // room for a file that has grown.
         let room = (row.size() * 2).max(64 << 10).min(part_size);
-        let slot = self.flow.admit(Load::File, room).await?;
+        let slot = self.pass.flow.admit(Load::File, room).await?;
         let (Found { entry, tag, .. }, data) =
-            slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.source_error(error))?;
+            slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.pass.source_error(error))?;
         if tag != row.tag {
             (row.entry, row.tag) = (entry, tag);
         }
@@ -285,16 +327,17 @@ impl Pass {
         row: &mut Listed,
         candidates: &Candidates,
     ) -> Result<Outcome, FileError> {
-        let ((backend, path), earlier_size) = (self.source(row), row.size());
+        let ((backend, path), earlier_size) = (self.pass.source(row), row.size());
         let any = Tag(String::new());
         let digest_of = async |size| {
-            self.digest_at(backend, &path, &any, size)
+            self.pass
+                .digest_at(backend, &path, &any, size)
                 .await
-                .map_err(|error| self.source_error(error))?
+                .map_err(|error| self.pass.source_error(error))?
                 .ok_or(FileError::Changed)
         };
         let beginning = digest_of(earlier_size).await?;
-        let file = match backend.stat(&path).await.map_err(|error| self.source_error(error))?.entry {
+        let file = match backend.stat(&path).await.map_err(|error| self.pass.source_error(error))?.entry {
             Entry::File(file) if file.size >= earlier_size => {
                 File { digest: Some(digest_of(file.size).await?), ..file }
             }
@@ -304,11 +347,11 @@ impl Pass {
             return Err(FileError::Changed);
         }
         (row.entry, row.tag) = (Entry::File(file), any);
-        if file.size > self.part_size(file.size) {
+        if file.size > self.pass.part_size(file.size) {
             return self.large(row, &file, &Attributes::default(), None).await.map(|()| Outcome::Written);
         }
-        let slot = self.flow.admit(Load::File, file.size).await?;
-        let data = slot.run(Step::Source, self.read(row, 0, file.size)).await?;
+        let slot = self.pass.flow.admit(Load::File, file.size).await?;
+        let data = slot.run(Step::Source, self.pass.read(row, 0, file.size)).await?;
         self.write_whole(row, row.entry.clone(), &Attributes::default(), (data, slot), candidates).await
     }
 
@@ -322,11 +365,11 @@ impl Pass {
         candidates: &Candidates,
     ) -> Result<Outcome, FileError> {
         let Entry::File(file) = entry else {
-            self.meter.less(row.size());
+            self.pass.meter.less(row.size());
             return self.link(row, entry).await;
         };
-        let _held = self.buffered.hold();
-        let digest = self.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
+        let _held = self.pass.buffered.hold();
+        let digest = self.pass.flow.time(Step::Hash, hash(data.clone(), Digest::of)).await?;
         if file.digest.is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
         }
@@ -334,16 +377,16 @@ impl Pass {
         if self.reuse(row, &file, attributes, candidates, true).await? {
             return Ok(Outcome::Reused);
         }
-        self.set_aside(&row.path, file.digest, Method::Link).await?;
-        self.meter.copied(file.size);
-        let typed = self.source(row).0.attributes_to_write(&row.path, attributes);
-        let written = self.to_write(row, &file, attributes, candidates.there.as_ref()).await?;
-        let put = || self.target.put(&row.path, &written, &typed, data.clone());
+        self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
+        self.pass.meter.copied(file.size);
+        let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
+        let written = self.pass.to_write(row, &file, attributes, candidates.there.as_ref()).await?;
+        let put = || self.pass.target.put(&row.path, &written, &typed, data.clone());
         let Written { tag, checked } =
-            slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.meter, put))).await?;
+            slot.run(Step::Target, self.spool.during((row, 0, &data), deliver(&self.pass.meter, put))).await?;
         drop(data);
-        if !self.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
-            return Err(self.mismatch(&row.path).into());
+        if !self.pass.trusts(checked) && !slot.run(Step::Target, self.reads_back(&row.path, &tag, &file)).await? {
+            return Err(self.pass.mismatch(&row.path).into());
         }
         // The next file need not wait for the journal.
         drop(slot);
@@ -354,13 +397,13 @@ impl Pass {
 
     async fn link(&self, row: &Listed, entry: Entry) -> Result<Outcome, FileError> {
         let Entry::Symlink { target } = &entry else { return Err(FileError::Changed) };
-        self.set_aside(&row.path, None, Method::Link).await?;
-        let Written { tag, checked } = self.target.make_symlink(&row.path, target).await?;
+        self.pass.set_aside(&row.path, None, Method::Link).await?;
+        let Written { tag, checked } = self.pass.target.make_symlink(&row.path, target).await?;
         // Symlinks stored as objects are verified like files. Native symlinks need no check.
-        if !self.trusts(checked) && self.target.verify_detail() == Detail::Tags {
-            let back = self.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;
+        if !self.pass.trusts(checked) && self.pass.target.verify_detail() == Detail::Tags {
+            let back = self.pass.target.read(&row.path, Some(&tag), 0, target.len() as u64 + 1).await?;
             if back != target.as_bytes() {
-                return Err(self.mismatch(&row.path).into());
+                return Err(self.pass.mismatch(&row.path).into());
             }
         }
         self.done(row, entry, tag).await?;
@@ -371,7 +414,7 @@ impl Pass {
     /// read back.
     async fn shows_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
         let ask = || async {
-            let Some(bucket) = self.target.as_bucket() else { return Ok(true) };
+            let Some(bucket) = self.pass.target.as_bucket() else { return Ok(true) };
             bucket.has_tags(path).await.or_else(|error| if error.is_transient() { Err(error) } else { Ok(false) })
         };
         self.shows_tags.get_or_try_init(ask).await.copied()
@@ -380,15 +423,16 @@ impl Pass {
     pub(crate) async fn report_dropped(&self, row: &Listed, attributes: &Attributes) -> Result<(), TransferError> {
         const TAGS_NOT_SHOWN: &str =
             "its tags were sent, but the store keeps none, or the credentials may not read them";
-        let mut dropped = self.target.keeps_attributes().then(|| self.target.dropped_attributes(attributes)).flatten();
+        let mut dropped =
+            self.pass.target.keeps_attributes().then(|| self.pass.target.dropped_attributes(attributes)).flatten();
         let tags = || Attributes { tags: attributes.tags.clone(), ..Attributes::default() };
         if !attributes.tags.is_empty()
-            && self.target.dropped_attributes(&tags()).is_none()
+            && self.pass.target.dropped_attributes(&tags()).is_none()
             && !Box::pin(self.shows_tags(&row.path)).await?
         {
             dropped =
                 Some(dropped.map_or_else(|| TAGS_NOT_SHOWN.to_owned(), |others| format!("{others}; {TAGS_NOT_SHOWN}")));
         }
-        dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))
+        dropped.map_or(Ok(()), |what| self.pass.report(&row.path, FileReason::MetadataDropped, &what))
     }
 }

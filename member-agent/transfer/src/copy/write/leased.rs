@@ -16,13 +16,14 @@ use fluvial_base::transfer::Payload;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::reuse::Candidates;
+use super::writer::Writer;
 use crate::TransferError;
 use crate::backend::{Detail, Tag, raw_keys};
 use crate::copy::job::Verify;
 use crate::copy::nodes::{
     Cluster, CopiedFile, FileTask, Lease, Outcome, PartTask, Pool, Sessions, Settings, SourceFile, Task, machines_for,
 };
-use crate::copy::state::pass::{FileError, Pass};
+use crate::copy::state::pass::FileError;
 use crate::flow::{Load, Step};
 use crate::records::journal::{Done, DonePart};
 use crate::records::listing::Listed;
@@ -47,61 +48,69 @@ fn source_file(row: &Listed) -> SourceFile {
     SourceFile { mount: row.mount, path: row.path.clone(), tag: row.tag.0.clone() }
 }
 
-impl Pass {
-    /// Runs `write`, which transfers about `work`, with the help of as many nodes as that amount of work can keep busy.
-    pub(crate) async fn with_nodes<T>(&self, work: Payload, write: impl Future<Output = T>) -> T {
-        let cluster = if machines_for(work) > 1 { self.cluster.clone() } else { None };
-        let Some(cluster) = cluster else { return write.await };
+impl Writer {
+    /// Runs `write` with the help of as many nodes as `work` can keep busy, from when that amount is known.
+    pub(crate) async fn with_nodes<T>(&self, work: impl Future<Output = Payload>, write: impl Future<Output = T>) -> T {
+        let Some(cluster) = self.cluster.clone() else { return write.await };
+        let keep_nodes = async {
+            let work = work.await;
+            if machines_for(work) > 1 { self.keep_nodes(cluster, work).await } else { std::future::pending().await }
+        };
         let written = tokio::select! {
-            // The pool must be there before the first transfer.
+            // If the amount is known already, the pool must be there before the first transfer.
             biased;
-            never = Box::pin(self.keep_nodes(cluster, work)) => match never {},
+            never = Box::pin(keep_nodes) => match never {},
             written = write => written,
         };
-        self.meter.nodes(None);
+        self.pass.meter.nodes(None);
         written
     }
 
     async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
-        let (limits, wanted) = (self.job.limits(), machines_for(work));
+        let (limits, wanted) = (self.pass.job.limits(), machines_for(work));
         let pool = self.pool.get_or_init(|| Pool::new(cluster, work, limits));
         let settings = Settings {
             streams: limits.streams,
             most_streams: limits.most_streams,
             part_size: limits.part_size,
-            reads_back: self.job.verify == Verify::ReadBack,
+            reads_back: self.pass.job.verify == Verify::ReadBack,
             mean_bytes: work.bytes / work.requests.max(1),
         };
-        let mut sessions =
-            Sessions::new(pool.clone(), settings, self.target.name(), self.job.target.context.clone(), wanted - 1);
+        let mut sessions = Sessions::new(
+            pool.clone(),
+            settings,
+            self.pass.target.name(),
+            self.pass.job.target.context.clone(),
+            wanted - 1,
+        );
         pool.expect(wanted.min(sessions.invite() + 1));
         let invite = async move {
             let mut shares = 1;
             loop {
                 // If the number of streams is fixed, it applies to all machines together and does not grow with their
                 // number.
-                let more = if self.flow.adapts { pool.shares().saturating_sub(shares) } else { 0 };
-                self.streams.add_permits(more * self.flow.most_parts);
+                let more = if self.pass.flow.adapts { pool.shares().saturating_sub(shares) } else { 0 };
+                self.pass.streams.add_permits(more * self.pass.flow.most_parts);
                 shares += more;
                 tokio::time::sleep(INVITE_INTERVAL).await;
                 pool.expect(0);
                 sessions.invite();
-                self.meter.nodes(u32::try_from(pool.machines()).ok().filter(|machines| *machines > 1));
+                self.pass.meter.nodes(u32::try_from(pool.machines()).ok().filter(|machines| *machines > 1));
             }
         };
         tokio::select! {
             never = invite => never,
-            () = self.buffered.ending() => std::future::pending().await,
+            () = self.pass.buffered.ending() => std::future::pending().await,
         }
     }
 
     /// How many files may be in progress on all machines together.
     pub(crate) fn open_files(&self) -> usize {
         let shares = match self.pool.get() {
-            Some(pool) if self.flow.adapts => pool.shares(),
+            Some(pool) if self.pass.flow.adapts => pool.shares(),
             _ => 1,
         };
-        (self.flow.open_files() * shares).min(MAX_OPEN_FILES)
+        (self.pass.flow.open_files() * shares).min(MAX_OPEN_FILES)
     }
 
     /// Offers a task to the nodes until one of them has done it or it is assigned to this machine. Pausing the copy
@@ -114,10 +123,10 @@ impl Pass {
         task: Task,
     ) -> Offered<(Outcome, TaskTrackerToken)> {
         loop {
-            let lease = self.buffered.read(pool.lease(&self.flow, load, bytes)).await;
+            let lease = self.pass.buffered.read(pool.lease(&self.pass.flow, load, bytes)).await;
             let Some(node) = &lease.node else { return Offered::Here(Some(lease)) };
-            self.buffered.read(pool.cluster.charge(bytes)).await;
-            let held = self.buffered.hold();
+            self.pass.buffered.read(pool.cluster.charge(bytes)).await;
+            let held = self.pass.buffered.hold();
             let outcome = node.ask(task.clone()).await;
             if let (Task::File(file), None | Some(Outcome::Failed(_))) = (&task, &outcome) {
                 pool.doubt(&file.source.path);
@@ -137,7 +146,7 @@ impl Pass {
     fn pool_for(&self, row: &Listed) -> Option<&Arc<Pool>> {
         let pool = self.pool.get()?;
         // The backends of other nodes would take the path of a raw key literally.
-        if self.tables.commit(row).is_some() || raw_keys::is_raw(&row.path) {
+        if self.pass.tables.commit(row).is_some() || raw_keys::is_raw(&row.path) {
             return None;
         }
         Some(pool)
@@ -151,12 +160,12 @@ impl Pass {
         let (Some(pool), Entry::File(listed), true) = (self.pool_for(row), &row.entry, is_new) else {
             return Ok(Offered::Here(None));
         };
-        let is_described = self.detail(row) == Detail::Full;
+        let is_described = self.pass.detail(row) == Detail::Full;
         let task = Task::File(FileTask { source: source_file(row), listed: (*listed).into(), is_described });
         match Box::pin(self.offer(pool, Load::File, listed.size, task)).await {
             Offered::Done((Outcome::File(CopiedFile { file, target_tag, dropped }), _held)) => {
-                self.meter.copied(listed.size);
-                dropped.map_or(Ok(()), |what| self.report(&row.path, FileReason::MetadataDropped, &what))?;
+                self.pass.meter.copied(listed.size);
+                dropped.map_or(Ok(()), |what| self.pass.report(&row.path, FileReason::MetadataDropped, &what))?;
                 self.done(row, Entry::File(file.into()), Tag(target_tag)).await?;
                 Ok(Offered::Done(()))
             }
@@ -178,15 +187,15 @@ impl Pass {
             return Ok(Offered::Here(None));
         };
         // A spooled part is already on this machine, and an upload with ordered parts belongs to one of its connections.
-        if self.spool.leftover(row, offset, length).is_some() || self.target.part_limits().in_order {
+        if self.spool.leftover(row, offset, length).is_some() || self.pass.target.part_limits().in_order {
             return Ok(Offered::Here(None));
         }
         let task = Task::Part(PartTask { source: source_file(row), upload: upload.to_owned(), number, offset, length });
         match Box::pin(self.offer(pool, Load::Part, length, task)).await {
             Offered::Done((Outcome::Part(value, receipt), _held)) => {
-                self.meter.copied(length);
+                self.pass.meter.copied(length);
                 let part = DonePart { path: row.path.clone(), number, value, receipt };
-                self.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;
+                self.pass.flow.time(Step::Record, self.recorder.record(Done::Part(part.clone()))).await?;
                 Ok(Offered::Done(part))
             }
             Offered::Done(_) => Ok(Offered::Here(None)),
@@ -198,7 +207,7 @@ impl Pass {
     /// version.
     pub(crate) fn unless_in_doubt(&self, row: &Listed, error: FileError) -> FileError {
         let is_in_doubt = || self.pool.get().is_some_and(|pool| pool.is_in_doubt(&row.path));
-        if matches!(error, FileError::Changed) && self.job.source_root.is_none() && is_in_doubt() {
+        if matches!(error, FileError::Changed) && self.pass.job.source_root.is_none() && is_in_doubt() {
             let why = "it changed while a node that was lost may still have been writing it";
             return FileError::Skipped(FileReason::Changing, why.to_owned());
         }

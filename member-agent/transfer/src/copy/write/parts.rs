@@ -8,19 +8,20 @@ use fluvial_base::manifest::{Entry, File, RelativePath};
 use super::delta::Delta;
 use super::leased::Offered;
 use super::streamed::Part;
+use super::writer::Writer;
 use crate::TransferError;
 use crate::backend::local::LocalBackend;
 use crate::backend::uploads::{MAX_COPY_WITHOUT_PARTS, UNRECORDED_COPY, UNRECORDED_UPLOAD};
 use crate::backend::{Attributes, Tag, Written};
 use crate::copy::state::buffered::deliver;
-use crate::copy::state::pass::{FileError, Pass, hash, part_length};
+use crate::copy::state::pass::{FileError, hash, part_length};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::{merge, part_value};
 use crate::kept::Method;
 use crate::records::journal::{DonePart, Upload};
 use crate::records::listing::Listed;
 
-impl Pass {
+impl Writer {
     /// Copies a multipart file.
     pub(crate) async fn large(
         self: &Arc<Self>,
@@ -54,19 +55,20 @@ impl Pass {
             let number = part.number as usize;
             let length = part_length(file.size, part_size, number);
             if let Some(slot) = parts.get_mut(number) {
-                self.meter.part_reused(length);
+                self.pass.meter.part_reused(length);
                 *slot = Some(part);
             }
         }
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
-        for together in missing.chunks(if self.target.part_limits().in_order { 1 } else { usize::MAX }) {
-            let copied = self.for_parts(together.to_vec(), self.flow.turn().await, |pass, number| {
+        for together in missing.chunks(if self.pass.target.part_limits().in_order { 1 } else { usize::MAX }) {
+            let copied = self.pass.for_parts(together.to_vec(), self.pass.flow.turn().await, |number| {
+                let writer = self.clone();
                 let (row, upload, delta) = (row.clone(), upload.clone(), delta.cloned());
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
                 async move {
-                    let copied = pass.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
+                    let copied = writer.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
                     if let Err(FileError::Other(error)) = &copied {
-                        pass.buffered.before_failing(Some(error)).await;
+                        writer.pass.buffered.before_failing(Some(error)).await;
                     }
                     copied
                 }
@@ -85,36 +87,39 @@ impl Pass {
         let Written { tag: target_tag, checked } = match already_complete {
             Some(tag) => Written { tag, checked: false },
             None => {
-                self.set_aside(&row.path, Some(digest), Method::Link).await?;
+                self.pass.set_aside(&row.path, Some(digest), Method::Link).await?;
                 let receipts: Vec<_> = parts.iter().map(|part| part.receipt.clone()).collect();
-                let written = self.to_write(row, file, attributes, self.at_target.get(&row.path)?.as_ref()).await?;
-                let completed = self.target.complete(&row.path, &upload, &written, &receipts).await;
+                let written =
+                    self.pass.to_write(row, file, attributes, self.pass.at_target.get(&row.path)?.as_ref()).await?;
+                let completed = self.pass.target.complete(&row.path, &upload, &written, &receipts).await;
                 if completed.as_ref().is_err_and(TransferError::lost_part) {
                     self.give_up(&row.path, &upload).await?;
-                    self.meter.subtract_done(file.size);
+                    self.pass.meter.subtract_done(file.size);
                 }
                 completed?
             }
         };
         let mut again: Vec<usize> = (0..count).collect();
-        if self.trusts(checked) {
+        if self.pass.trusts(checked) {
             // Parts that an earlier run wrote into a directory are read back, because anybody may have changed the
             // unfinished file since.
             again.retain(|number| !self.target_is_store() && missing.binary_search(number).is_err());
         } else {
-            self.bypass_page_cache(&row.path).await?;
+            self.pass.bypass_page_cache(&row.path).await?;
         }
         let same = self
-            .for_parts(again, None, |pass, number| {
+            .pass
+            .for_parts(again, None, |number| {
+                let writer = self.clone();
                 let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
-                async move { pass.same_part(&path, &tag, offset, length, value).await }
+                async move { writer.same_part(&path, &tag, offset, length, value).await }
             })
             .await?;
         if same.contains(&false) {
             // No part of this upload can be trusted, so the next run starts the file again.
             self.give_up(&row.path, &upload).await?;
-            return Err(self.mismatch(&row.path).into());
+            return Err(self.pass.mismatch(&row.path).into());
         }
         self.report_dropped(row, attributes).await?;
         Ok(self.done(row, Entry::File(File { digest: Some(digest), ..*file }), target_tag).await?)
@@ -123,34 +128,51 @@ impl Pass {
     /// Returns the part size of the file's unfinished upload, or else the size that suits the target now. It is chosen
     /// to give at least two parts.
     fn upload_part_size(&self, row: &Listed, size: u64) -> Result<u64, TransferError> {
-        let smallest = self.part_size(size);
-        let begun =
-            self.journal.upload(&self.job.id, &row.path)?.filter(|it| it.source_tag == row.tag && self.job.adapts);
-        let wanted = begun.map_or_else(|| self.flow.part_size(), |upload| upload.part_size);
+        let smallest = self.pass.part_size(size);
+        let begun = self
+            .pass
+            .journal
+            .upload(&self.pass.job.id, &row.path)?
+            .filter(|it| it.source_tag == row.tag && self.pass.job.adapts);
+        let wanted = begun.map_or_else(|| self.pass.flow.part_size(), |upload| upload.part_size);
         Ok(wanted.min(size.next_power_of_two() / 2).max(smallest))
     }
 
     pub(crate) async fn give_up(&self, path: &RelativePath, upload: &str) -> Result<(), TransferError> {
-        self.target.abort(path, upload).await?;
-        self.journal.forget_upload(&self.job.id, path)
+        self.pass.target.abort(path, upload).await?;
+        self.pass.journal.forget_upload(&self.pass.job.id, path)
     }
 
     pub(crate) async fn give_up_any(&self, path: &RelativePath) -> Result<(), TransferError> {
-        match self.journal.upload(&self.job.id, path)? {
+        match self.pass.journal.upload(&self.pass.job.id, path)? {
             Some(known) => self.give_up(path, &known.upload).await,
             None => Ok(()),
         }
     }
 
+    /// Aborts the upload of a file that has failed. What refused the file may refuse this too, and the journal then
+    /// keeps the upload for the next pass.
+    pub(crate) async fn give_up_failed(&self, path: &RelativePath) -> Result<(), TransferError> {
+        match self.give_up_any(path).await {
+            Err(error) if error.backend_refusing_file().is_some() => {
+                tracing::warn!(%path, error = &error as &dyn std::error::Error, "an unfinished upload remains");
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
     fn target_is_store(&self) -> bool {
-        !self.target.capabilities().has_directories()
+        !self.pass.target.capabilities().has_directories()
     }
 
     /// Records a placeholder for an upload that the store is about to begin. A later run that finds the placeholder
     /// aborts that upload.
     pub(crate) fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
         let (path, upload) = (path.clone(), placeholder.to_owned());
-        self.journal.begin(&self.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
+        self.pass
+            .journal
+            .begin(&self.pass.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
     }
 
     /// Runs a server-side copy, which may begin an upload of its own. Returns `None` if the file has an unfinished
@@ -161,7 +183,7 @@ impl Pass {
         file: &File,
         copy: impl Future<Output = Result<Option<Written>, TransferError>>,
     ) -> Result<Option<Written>, TransferError> {
-        if file.size > self.part_size(file.size) && self.journal.upload(&self.job.id, path)?.is_some() {
+        if file.size > self.pass.part_size(file.size) && self.pass.journal.upload(&self.pass.job.id, path)?.is_some() {
             return Ok(None);
         }
         if file.size <= MAX_COPY_WITHOUT_PARTS || !self.target_is_store() {
@@ -169,7 +191,7 @@ impl Pass {
         }
         self.announce(path, UNRECORDED_COPY)?;
         let written = copy.await?;
-        self.journal.forget_upload(&self.job.id, path)?;
+        self.pass.journal.forget_upload(&self.pass.job.id, path)?;
         Ok(written)
     }
 
@@ -182,35 +204,35 @@ impl Pass {
         attributes: &Attributes,
         (count, part_size): (usize, u64),
     ) -> Result<(String, Vec<DonePart>, Option<Tag>), TransferError> {
-        let known = self.journal.upload(&self.job.id, &row.path)?;
+        let known = self.pass.journal.upload(&self.pass.job.id, &row.path)?;
         if let Some(known) = known {
-            let parts = self.journal.parts(&self.job.id, &row.path)?;
+            let parts = self.pass.journal.parts(&self.pass.job.id, &row.path)?;
             if known.source_tag == row.tag && known.part_size == part_size {
                 // Completing the upload again is safe, because the backend recognizes an already completed upload by
                 // its checksum.
                 let only_completes = parts.len() == count && self.target_is_store();
-                if only_completes || self.target.can_continue(&row.path, &known.upload).await? {
+                if only_completes || self.pass.target.can_continue(&row.path, &known.upload).await? {
                     return Ok((known.upload, parts, None));
                 }
                 // A file of the right size shows that the upload was completed, except in a mirror, where it may be the
                 // file that the upload was to replace.
-                if let Some(there) = self.at_target.get(&row.path)?
-                    && !self.job.mode.is_in_place()
+                if let Some(there) = self.pass.at_target.get(&row.path)?
+                    && !self.pass.job.mode.is_in_place()
                     && there.size() == file.size
                     && parts.len() == count
                 {
                     return Ok((known.upload, parts, Some(there.tag)));
                 }
             }
-            self.target.abort(&row.path, &known.upload).await?;
+            self.pass.target.abort(&row.path, &known.upload).await?;
         }
         if self.target_is_store() {
             self.announce(&row.path, UNRECORDED_UPLOAD)?;
         }
-        let typed = self.source(row).0.attributes_to_write(&row.path, attributes);
-        let upload = self.flow.observe(Step::Target, self.target.begin(&row.path, file, &typed)).await?;
+        let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
+        let upload = self.pass.flow.observe(Step::Target, self.pass.target.begin(&row.path, file, &typed)).await?;
         let (path, source_tag) = (row.path.clone(), row.tag.clone());
-        self.journal.begin(&self.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
+        self.pass.journal.begin(&self.pass.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
         Ok((upload, Vec::new(), None))
     }
 
@@ -238,16 +260,17 @@ impl Pass {
         let (data, slot) = if let Some(delta) = delta {
             self.read_changed(row, delta, offset, length).await?
         } else {
-            let slot = self.flow.admit(Load::Part, length).await?;
+            let slot = self.pass.flow.admit(Load::Part, length).await?;
             match self.spool.read(row, offset, length).await {
                 Some(data) => (data, slot),
-                None => (slot.read_part(|at, length| self.read(row, offset + at, length)).await?, slot),
+                None => (slot.read_part(|at, length| self.pass.read(row, offset + at, length)).await?, slot),
             }
         };
-        let _held = self.buffered.hold();
-        let value = self.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
-        self.meter.copied(length);
-        let put = deliver(&self.meter, || self.target.put_part(&row.path, upload, number, offset, data.clone()));
+        let _held = self.pass.buffered.hold();
+        let value = self.pass.flow.time(Step::Hash, hash(data.clone(), move |data| part_value(offset, data))).await?;
+        self.pass.meter.copied(length);
+        let put =
+            deliver(&self.pass.meter, || self.pass.target.put_part(&row.path, upload, number, offset, data.clone()));
         let receipt = slot.run(Step::Target, self.spool.during((row, offset, &data), put)).await?;
         drop((data, slot));
         self.record_part(part, value, receipt).await
@@ -262,14 +285,14 @@ impl Pass {
         length: u64,
         value: ChainingValue,
     ) -> Result<bool, TransferError> {
-        if let Some(directory) = self.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
+        if let Some(directory) = self.pass.target.as_any().and_then(|target| target.downcast_ref::<LocalBackend>()) {
             let mut hasher = Box::new(blake3::Hasher::new());
             hasher.set_input_offset(offset);
-            let back = self.flow.time(Step::Target, directory.hash(path, tag, offset, length, hasher)).await?;
+            let back = self.pass.flow.time(Step::Target, directory.hash(path, tag, offset, length, hasher)).await?;
             return Ok(back.count() == length && back.finalize_non_root() == value);
         }
-        let _memory = self.flow.memory(length).await?;
-        let back = self.flow.time(Step::Target, self.target.read(path, Some(tag), offset, length)).await?;
+        let _memory = self.pass.flow.memory(length).await?;
+        let back = self.pass.flow.time(Step::Target, self.pass.target.read(path, Some(tag), offset, length)).await?;
         Ok(back.len() as u64 == length && hash(back, move |data| part_value(offset, data)).await? == value)
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A plan compares only listings, so it also selects files that were merely touched or renamed, or that another tool has
 //! copied already. Only digests can show that, and finding a digest may cost as much as the transfer that it would save.
-//! [`Pass::reuse_without_download`] therefore tries the cheap evidence first:
+//! [`Writer::reuse_without_download`] therefore tries the cheap evidence first:
 //!
 //! 1. It finds the digest of the target's file at the same path, if that has the right size. The journal has it if
 //!    nobody has touched the file since it was recorded. Otherwise, or if the job reads everything again, the file is
@@ -13,7 +13,7 @@
 //!    unchanged file is copied from there.
 //! 4. Otherwise it needs the digest of the source's file. [`Lookup::choose`] decides how to find it, or that copying the
 //!    file is cheaper. A single-part file then gets a second chance, once it has been read into memory.
-//! 5. [`Pass::reuse`] keeps a file with an equal digest at the same path, and corrects its metadata. Failing that, it
+//! 5. [`Writer::reuse`] keeps a file with an equal digest at the same path, and corrects its metadata. Failing that, it
 //!    renames a file with that digest which the pass would remove. A kept version gets its own copy of the file first,
 //!    and a table keeps the old name until its commits have changed.
 //!
@@ -22,7 +22,7 @@
 //!
 //! Reuse is only a shortcut. If the target refuses a rename or a copy, or the result is not verified, the file is
 //! transferred normally. Outages and throttling remain errors, since a transfer would meet them too. The exception is
-//! [`Pass::try_server_side_copy`], which copies from the source itself: there, a wrong result is an error.
+//! [`Writer::try_server_side_copy`], which copies from the source itself: there, a wrong result is an error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,10 +34,11 @@ use fluvial_base::modes::FILE_MODE;
 use fluvial_base::transfer::Changes;
 use tokio::sync::OnceCell;
 
+use super::writer::Writer;
 use crate::TransferError;
 use crate::backend::{Attributes, Detail, Tag, Written, if_present, raw_keys, written_mode};
 use crate::copy::job::Mode;
-use crate::copy::state::pass::{FileError, Pass, hash};
+use crate::copy::state::pass::{FileError, hash};
 use crate::flow::Step;
 use crate::kept::Method;
 use crate::records::journal::DoneFile;
@@ -134,45 +135,49 @@ fn compared() -> Changes {
     Changes { compared: 1, ..Changes::default() }
 }
 
-impl Pass {
+impl Writer {
     pub(crate) fn candidates(&self, row: &Listed) -> Result<Candidates, TransferError> {
-        let recorded = |path: &RelativePath| self.journal.done_file(&self.job.id, path);
-        let there = self.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory());
+        let recorded = |path: &RelativePath| self.pass.journal.done_file(&self.pass.job.id, path);
+        let there = self.replaced_by(row)?;
+        let old_name = if self.has_empty_target { None } else { self.pass.steps.old_name(&row.path)? };
         Ok(Candidates {
             recorded: if there.is_some() { recorded(&row.path)? } else { None },
             there,
             there_digest: OnceCell::new(),
-            old_name: self.steps.old_name(&row.path)?.as_ref().map(recorded).transpose()?.flatten(),
-            in_previous: self.in_previous(&row.path)?,
+            old_name: old_name.as_ref().map(recorded).transpose()?.flatten(),
+            in_previous: self.pass.in_previous(&row.path)?,
         })
     }
 
     /// A row's entry with the metadata that its listing lacks.
     pub(crate) async fn describe(&self, row: &Listed) -> Result<Entry, FileError> {
-        if self.detail(row) == Detail::Full {
+        if self.pass.detail(row) == Detail::Full {
             return Ok(row.entry.clone());
         }
-        let (backend, path) = self.source(row);
-        let found =
-            self.read_source(row, || backend.describe(&path)).await.map_err(|error| self.source_error(error))?;
+        let (backend, path) = self.pass.source(row);
+        let found = self
+            .pass
+            .read_source(row, || backend.describe(&path))
+            .await
+            .map_err(|error| self.pass.source_error(error))?;
         if found.tag == row.tag { Ok(found.entry) } else { Err(FileError::Changed) }
     }
 
     /// The attributes of a source's object, if the target can keep any.
     pub(crate) async fn attributes(&self, row: &Listed) -> Result<Attributes, FileError> {
-        let (backend, path) = self.source(row);
-        if !self.target.keeps_attributes() || backend.source_detail() == Detail::Full {
+        let (backend, path) = self.pass.source(row);
+        if !self.pass.target.keeps_attributes() || backend.source_detail() == Detail::Full {
             return Ok(Attributes::default());
         }
-        self.read_source(row, || backend.attributes(&path)).await.map_err(|error| self.source_error(error))
+        self.pass.read_source(row, || backend.attributes(&path)).await.map_err(|error| self.pass.source_error(error))
     }
 
     /// Reads a single-part file back from the target, and returns whether it has the digest of `file`. The caller must
     /// have reserved the memory.
     pub(crate) async fn reads_back(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<bool, TransferError> {
-        self.bypass_page_cache(path).await?;
+        self.pass.bypass_page_cache(path).await?;
         // One extra byte shows trailing data.
-        let back = self.target.read(path, Some(tag), 0, file.size + 1).await?;
+        let back = self.pass.target.read(path, Some(tag), 0, file.size + 1).await?;
         Ok(Some(hash(back, Digest::of).await?) == file.digest)
     }
 
@@ -182,8 +187,8 @@ impl Pass {
         file: &File,
         written: &Written,
     ) -> Result<bool, TransferError> {
-        Ok(self.trusts(written.checked)
-            || self.digest_at(&self.target, &row.path, &written.tag, file.size).await? == file.digest)
+        Ok(self.pass.trusts(written.checked)
+            || self.pass.digest_at(&self.pass.target, &row.path, &written.tag, file.size).await? == file.digest)
     }
 
     /// Reuses contents if the file's digest is known, or is cheaper to find than to transfer the file.
@@ -193,7 +198,7 @@ impl Pass {
         candidates: &Candidates,
     ) -> Result<bool, FileError> {
         let Entry::File(listed) = &row.entry else { return self.keep_link(row, candidates).await };
-        if self.job.mode == Mode::Check && listed.digest.is_none() {
+        if self.pass.job.mode == Mode::Check && listed.digest.is_none() {
             return match &candidates.there {
                 Some(there) if Box::pin(self.has_undigested(row, listed, candidates)).await? => {
                     self.keep_file(row, listed, &Attributes::default(), there).await
@@ -202,16 +207,16 @@ impl Pass {
             };
         }
         // An unfinished upload is resumed.
-        if candidates.is_empty() || self.journal.upload(&self.job.id, &row.path)?.is_some() {
+        if candidates.is_empty() || self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(false);
         }
         let at_target = *candidates.there_digest.get_or_try_init(|| self.digest_there(row, candidates)).await?;
-        let is_unchanged = |done: &&DoneFile| !self.job.rereads_source && self.is_unchanged(row, done);
+        let is_unchanged = |done: &&DoneFile| !self.pass.job.rereads_source && self.pass.is_unchanged(row, done);
         if let Some(done) = candidates.recorded.as_ref().filter(is_unchanged)
             && let (Entry::File(file), Some(there)) = (done.entry.clone(), &candidates.there)
             && at_target.is_some()
             && file.digest == at_target
-            && !(self.job.rereads() && self.journal.loss(&self.job.id, &row.path)?.is_some())
+            && !(self.pass.job.rereads() && self.pass.journal.loss(&self.pass.job.id, &row.path)?.is_some())
         {
             return self.keep_file(row, &file, &Attributes::default(), there).await;
         }
@@ -222,7 +227,7 @@ impl Pass {
         let Entry::File(file) = self.describe(row).await? else { return Ok(false) };
         let file = File { digest: Some(digest), ..file };
         let attributes =
-            if self.job.mode == Mode::Check { Attributes::default() } else { self.attributes(row).await? };
+            if self.pass.job.mode == Mode::Check { Attributes::default() } else { self.attributes(row).await? };
         self.reuse(row, &file, &attributes, candidates, false).await
     }
 
@@ -234,20 +239,24 @@ impl Pass {
         let fits = |there: &&Listed| matches!(there.entry, Entry::File(file) if file.size == row.size());
         let Some(there) = candidates.there.as_ref().filter(fits) else { return Ok(None) };
         if let Some(done) =
-            candidates.intact().filter(|done| !self.job.rereads() || !matches!(done.entry, Entry::File(_)))
+            candidates.intact().filter(|done| !self.pass.job.rereads() || !matches!(done.entry, Entry::File(_)))
         {
             return Ok(done.entry.digest());
         }
         // A file that a killed run left in a new copy may lack its metadata, and writing it again is quicker than
         // checking it.
-        if self.job.mode == Mode::Create {
+        if self.pass.job.mode == Mode::Create {
             return Ok(None);
         }
-        match self.read_there(&row.path, || self.digest_at(&self.target, &row.path, &there.tag, row.size())).await {
+        match self
+            .pass
+            .read_there(&row.path, || self.pass.digest_at(&self.pass.target, &row.path, &there.tag, row.size()))
+            .await
+        {
             Ok(digest) => Ok(digest),
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(None),
             Err(error) => match error.unreadable_file() {
-                Some(reason) if self.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
+                Some(reason) if self.pass.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
                 Some(_) => Ok(None),
                 None => Err(error.into()),
             },
@@ -261,23 +270,23 @@ impl Pass {
         candidates: &Candidates,
         at_target: Option<Digest>,
     ) -> Result<Option<Digest>, FileError> {
-        if self.job.source_root.is_some() {
+        if self.pass.job.source_root.is_some() {
             return Ok(row.entry.digest());
         }
-        let (backend, path) = self.source(row);
+        let (backend, path) = self.pass.source(row);
         let old_name = if backend.tag_identifies_contents(&row.tag) { candidates.old_name.as_ref() } else { None };
         let record = candidates.recorded.iter().chain(old_name).find(|done| tag_in(&done.source_tag) == row.tag.0);
         // A job that reads everything again does not trust the store's checksums, which do not show damage on the
         // store's disks.
         let lacks_digest = candidates.recorded.as_ref().is_some_and(|done| done.entry.digest().is_none());
         let lookup = Lookup::choose(Evidence {
-            must_rehash: self.job.rereads_source || (self.job.rereads() && lacks_digest),
+            must_rehash: self.pass.job.rereads_source || (self.pass.job.rereads() && lacks_digest),
             has_record: record.is_some(),
-            has_same_checksum: candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there)),
+            has_same_checksum: candidates.there.as_ref().is_some_and(|there| self.pass.has_same_checksum(row, there)),
             is_target_intact: candidates.intact().is_some(),
             is_object: backend.source_detail() == Detail::Tags,
             is_local: backend.capabilities().is_local,
-            is_single_part: row.size() <= self.part_size(row.size()),
+            is_single_part: row.size() <= self.pass.part_size(row.size()),
         });
         let may_read = match lookup {
             Lookup::Record => return Ok(record.and_then(|done| done.entry.digest())),
@@ -287,10 +296,10 @@ impl Pass {
             Lookup::AskOrRead => true,
         };
         let digest = match backend.remote_digest(&path, &row.tag, row.size()).await {
-            Ok(None) if may_read => self.digest_at(backend, &path, &row.tag, row.size()).await,
+            Ok(None) if may_read => self.pass.digest_at(backend, &path, &row.tag, row.size()).await,
             digest => digest,
         };
-        digest.map_err(|error| self.source_error(error))
+        digest.map_err(|error| self.pass.source_error(error))
     }
 
     /// Takes over the target's file at the same path, or renames a file that is to be removed. `holds_memory` says that
@@ -309,49 +318,54 @@ impl Pass {
                 return self.keep_file(row, file, attributes, there).await;
             }
             (Some(there), _) => Some(there.clone()),
-            (None, Some(digest)) if candidates.old_name.is_some() => {
-                self.steps.take_for_rename(digest)?.map(|path| self.at_target.get(&path)).transpose()?.flatten()
-            }
+            (None, Some(digest)) if candidates.old_name.is_some() => self
+                .pass
+                .steps
+                .take_for_rename(digest)?
+                .map(|path| self.pass.at_target.get(&path))
+                .transpose()?
+                .flatten(),
             (None, _) => None,
         };
         let Some(from) = from else { return Ok(false) };
         if equal.is_none() {
-            self.set_aside(&from.path, None, Method::Copy).await?;
+            self.pass.set_aside(&from.path, None, Method::Copy).await?;
         }
         // A table needs the old name until its commits have changed. Only an object store's rename, which copies the
         // object, leaves the old name in place.
-        let is_in_table = equal.is_none() && self.tables.around(&from.path).next().is_some();
+        let is_in_table = equal.is_none() && self.pass.tables.around(&from.path).next().is_some();
         // A file of a given version may be in no source any more.
-        let typed = self.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
-        let moved = self.to_write(row, file, attributes, Some(&from)).await?;
-        let renamed = if is_in_table && self.target.capabilities().has_directories() {
-            self.target.copy_server_side(&row.path, &moved, &*self.target, &from.path, &from.tag)
+        let typed =
+            self.pass.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
+        let moved = self.pass.to_write(row, file, attributes, Some(&from)).await?;
+        let renamed = if is_in_table && self.pass.target.capabilities().has_directories() {
+            self.pass.target.copy_server_side(&row.path, &moved, &*self.pass.target, &from.path, &from.tag)
         } else {
-            self.target.rename(&from.path, &from.tag, &row.path, &moved, typed.as_ref().unwrap_or(attributes))
+            self.pass.target.rename(&from.path, &from.tag, &row.path, &moved, typed.as_ref().unwrap_or(attributes))
         };
         let Some(written) = optional(self.inside_store(&row.path, file, renamed).await)? else { return Ok(false) };
         let is_verified = if holds_memory {
-            self.trusts(written.checked) || self.reads_back(&row.path, &written.tag, file).await?
+            self.pass.trusts(written.checked) || self.reads_back(&row.path, &written.tag, file).await?
         } else {
             self.is_verified(row, file, &written).await?
         };
         if is_verified {
-            self.meter.unchanged(file.size);
+            self.pass.meter.unchanged(file.size);
             self.report_dropped(row, attributes).await?;
             match equal {
-                Some(_) => self.name_change(&row.path, FileReason::Changed, "only its metadata")?,
-                None => self.name_change(&row.path, FileReason::Renamed, &format!("from {}", from.path))?,
+                Some(_) => self.pass.name_change(&row.path, FileReason::Changed, "only its metadata")?,
+                None => self.pass.name_change(&row.path, FileReason::Renamed, &format!("from {}", from.path))?,
             }
             let work =
                 Changes { changed: equal.is_some().into(), renamed: equal.is_none().into(), ..Changes::default() };
             self.done_by(work, row, Entry::File(*file), written.tag).await?;
             if equal.is_some() {
-                self.tally().changed += 1;
+                self.pass.tally().changed += 1;
             } else {
                 if !is_in_table {
-                    self.steps.confirm_rename(&from.path)?;
+                    self.pass.steps.confirm_rename(&from.path)?;
                 }
-                self.tally().renamed += 1;
+                self.pass.tally().renamed += 1;
             }
         }
         Ok(is_verified)
@@ -366,18 +380,18 @@ impl Pass {
         attributes: &Attributes,
         candidates: &Candidates,
     ) -> Result<bool, TransferError> {
-        if !self.target.keeps_attributes() {
+        if !self.pass.target.keeps_attributes() {
             return Ok(false);
         }
         let entry = Entry::File(*file);
         if candidates.intact().is_some_and(|done| done.entry != entry && done.entry != entry.without_digest()) {
             return Ok(true);
         }
-        let is_object = self.job.mode != Mode::Check
-            && self.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
+        let is_object = self.pass.job.mode != Mode::Check
+            && self.pass.sources.get(row.mount).is_some_and(|mount| mount.backend.keeps_attributes());
         // A killed pass may have written the same contents with another mode or time, which the journal does not know.
-        if self.job.mode != Mode::Check {
-            let written = if_present(self.target.written_as(&row.path).await)?.flatten();
+        if self.pass.job.mode != Mode::Check {
+            let written = if_present(self.pass.target.written_as(&row.path).await)?.flatten();
             if written.is_some_and(|written| written != File { digest: None, ..*file }) {
                 return Ok(true);
             }
@@ -387,7 +401,7 @@ impl Pass {
                     return Ok(true);
                 }
                 let why = format!("an equal object was taken over, and lacks the mode {:o}", file.mode);
-                return self.report(&row.path, FileReason::MetadataDropped, &why).map(|()| false);
+                return self.pass.report(&row.path, FileReason::MetadataDropped, &why).map(|()| false);
             }
         }
         // An object may have lost its last tag, so having no attributes is compared too. A file in a folder never has any,
@@ -395,14 +409,14 @@ impl Pass {
         if *attributes == Attributes::default() && !is_object {
             return Ok(false);
         }
-        let differs = self.target.attributes(&row.path).await? != *attributes;
+        let differs = self.pass.target.attributes(&row.path).await? != *attributes;
         if !differs {
-            self.journal.forget_loss(&self.job.id, &row.path)?;
+            self.pass.journal.forget_loss(&self.pass.job.id, &row.path)?;
         }
         // A marker has nothing but its attributes, so taking it over as it is would save nothing.
         if differs && candidates.intact().is_none() && raw_keys::marked_directory(&row.path).is_none() {
             let why = "an equal object was taken over with the content type, metadata and tags that it had";
-            return self.report(&row.path, FileReason::MetadataDropped, why).map(|()| false);
+            return self.pass.report(&row.path, FileReason::MetadataDropped, why).map(|()| false);
         }
         Ok(differs)
     }
@@ -414,83 +428,84 @@ impl Pass {
         attributes: &Attributes,
         there: &Listed,
     ) -> Result<bool, FileError> {
-        let tag = if self.job.mode == Mode::Check {
+        let tag = if self.pass.job.mode == Mode::Check {
             there.tag.clone()
         } else {
-            let kept = self.to_write(row, file, attributes, Some(there)).await?;
-            let tag = match self.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
+            let kept = self.pass.to_write(row, file, attributes, Some(there)).await?;
+            let tag = match self.pass.target.set_mode_and_time(&row.path, &there.tag, &kept).await {
                 // The file is another user's, or has a hard link elsewhere, so it is replaced instead.
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
             };
             // Only a folder's listing has modes.
-            if let (Entry::File(old), Detail::Full) = (&there.entry, self.target.verify_detail())
+            if let (Entry::File(old), Detail::Full) = (&there.entry, self.pass.target.verify_detail())
                 && old.mode != written_mode(kept.mode)
             {
                 let message = format!("only its mode, from {:o} to {:o}", old.mode, written_mode(kept.mode));
-                self.name_change(&row.path, FileReason::Changed, &message)?;
+                self.pass.name_change(&row.path, FileReason::Changed, &message)?;
             }
             tag
         };
-        self.meter.unchanged(file.size);
+        self.pass.meter.unchanged(file.size);
         self.done_by(compared(), row, Entry::File(*file), tag).await?;
-        self.tally().compared += 1;
+        self.pass.tally().compared += 1;
         Ok(true)
     }
 
     async fn keep_link(&self, row: &Listed, candidates: &Candidates) -> Result<bool, FileError> {
-        if candidates.there.is_none() || self.job.mode == Mode::Create {
+        if candidates.there.is_none() || self.pass.job.mode == Mode::Create {
             return Ok(false);
         }
-        match self.target.stat(&row.path).await {
+        match self.pass.target.stat(&row.path).await {
             Ok(found) if found.entry == row.entry => self.done_by(compared(), row, found.entry, found.tag).await?,
             Err(error) if error.is_transient() => return Err(error.into()),
             _ => return Ok(false),
         }
-        self.tally().compared += 1;
+        self.pass.tally().compared += 1;
         Ok(true)
     }
 
     /// Copies an unchanged file from the previous copy of the series. Returns false if the file is gone or damaged
     /// there, so that it is transferred normally.
     async fn copy_from_previous(self: &Arc<Self>, row: &Listed, old: Option<&DoneFile>) -> Result<bool, TransferError> {
-        if self.job.mode.is_in_place() {
+        if self.pass.job.mode.is_in_place() {
             return Ok(false);
         }
-        let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) = self.previous.as_ref().zip(old)
+        let Some((previous, DoneFile { entry: Entry::File(file), target_tag, .. })) =
+            self.pass.previous.as_ref().zip(old)
         else {
             return Ok(false);
         };
-        let copied = self.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
-        let copied = self.flow.request(Step::Target, copied);
+        let copied = self.pass.target.copy_server_side(&row.path, file, &*previous.backend, &row.path, target_tag);
+        let copied = self.pass.flow.request(Step::Target, copied);
         let Some(written) = optional(self.inside_store(&row.path, file, copied).await)? else { return Ok(false) };
         if !self.is_verified(row, file, &written).await? {
             return Ok(false);
         }
-        self.meter.unchanged(file.size);
-        if let Some(loss) = self.journal.loss(&previous.job, &row.path)? {
-            self.report(&row.path, FileReason::MetadataDropped, &loss)?;
+        self.pass.meter.unchanged(file.size);
+        if let Some(loss) = self.pass.journal.loss(&previous.job, &row.path)? {
+            self.pass.report(&row.path, FileReason::MetadataDropped, &loss)?;
         }
         self.done_by(Changes::default(), row, Entry::File(*file), written.tag).await?;
-        self.tally().unchanged += 1;
+        self.pass.tally().unchanged += 1;
         Ok(true)
     }
 
     /// Tries a server-side copy from the source, which needs support from the store and a digest in the manifest. It is
     /// not used for a target that is in use, because the result is verified only after it is written.
     pub(crate) async fn try_server_side_copy(self: &Arc<Self>, row: &Listed, file: &File) -> Result<bool, FileError> {
-        let (backend, path) = self.source(row);
-        if file.digest.is_none() || backend.source_detail() == Detail::Full || self.job.mode.is_in_place() {
+        let (backend, path) = self.pass.source(row);
+        if file.digest.is_none() || backend.source_detail() == Detail::Full || self.pass.job.mode.is_in_place() {
             return Ok(false);
         }
-        let copy = self.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag);
-        let copied = self.inside_store(&row.path, file, self.flow.request(Step::Target, copy)).await;
-        let Some(written) = copied.map_err(|error| self.source_error(error))? else { return Ok(false) };
+        let copy = self.pass.target.copy_server_side(&row.path, file, &**backend, &path, &row.tag);
+        let copied = self.inside_store(&row.path, file, self.pass.flow.request(Step::Target, copy)).await;
+        let Some(written) = copied.map_err(|error| self.pass.source_error(error))? else { return Ok(false) };
         if !self.is_verified(row, file, &written).await? {
-            return Err(self.mismatch(&row.path).into());
+            return Err(self.pass.mismatch(&row.path).into());
         }
-        self.meter.copied(file.size);
-        self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
+        self.pass.meter.copied(file.size);
+        self.pass.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
         self.done(row, Entry::File(*file), written.tag).await?;
         Ok(true)
     }

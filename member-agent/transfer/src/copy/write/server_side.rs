@@ -5,7 +5,7 @@
 //! its digest. A server-side copy avoids that, but the file gets no digest unless the manifest or the journal has one
 //! already. Manifests and kept versions then know the file only by its path, size and time.
 //!
-//! [`Pass::copy_in_store`] takes these steps for each file:
+//! [`Writer::copy_in_store`] takes these steps for each file:
 //!
 //! 1. It asks the store for the listed version of the source's object, and for a checksum that can prove a copy.
 //!    `backend/objects/proven.rs` explains the proof.
@@ -31,11 +31,12 @@ use fluvial_base::manifest::{Digest, Entry, File, RelativePath};
 use fluvial_base::transfer::Changes;
 
 use super::reuse::Candidates;
+use super::writer::Writer;
 use crate::TransferError;
 use crate::backend::objects::Objects;
 use crate::backend::uploads::UNRECORDED_COPY;
 use crate::backend::{Detail, Reader, Tag, is_md5_tag};
-use crate::copy::state::pass::{FileError, Pass};
+use crate::copy::state::pass::FileError;
 use crate::flow::{Load, Step};
 use crate::hashing::digest::has_contents;
 use crate::kept::{KeptVersion, Method};
@@ -58,22 +59,10 @@ fn can_record(found: File, digest: Option<Digest>, listed: Option<&Entry>, repla
     is_as_listed && (digest.is_some() || !looks_unchanged)
 }
 
-impl Pass {
-    /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
-    /// plans can call it.
-    pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
-        if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
-            return None;
-        }
-        let source = &*self.sources.get(row.mount)?.backend;
-        let target = Objects::behind(&*self.target)?;
-        let source = KeptVersion::behind(source).map_or(source, KeptVersion::copy);
-        (matches!(row.entry, Entry::File(_)) && target.proves_copies_from(Objects::behind(source)?)).then_some(target)
-    }
-
+impl Writer {
     /// The backend, path and tag of the object that has a row's contents.
     async fn place_of(&self, row: &Listed) -> Result<(Arc<dyn Reader>, RelativePath, Tag), TransferError> {
-        let (backend, path) = self.source(row);
+        let (backend, path) = self.pass.source(row);
         match KeptVersion::behind(&**backend) {
             Some(version) => version.locate(&path).await.map(|(backend, found)| (backend, found.path, found.tag)),
             None => Ok((backend.clone(), path, row.tag.clone())),
@@ -86,9 +75,9 @@ impl Pass {
         row: &Listed,
         candidates: &Candidates,
     ) -> Result<Option<Copied>, FileError> {
-        let Some(target) = self.proving_store(row) else { return Ok(None) };
+        let Some(target) = self.pass.proving_store(row) else { return Ok(None) };
         // A transfer that has begun is resumed.
-        if self.journal.upload(&self.job.id, &row.path)?.is_some() {
+        if self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(None);
         }
         let find = async {
@@ -96,30 +85,31 @@ impl Pass {
             let Some(bucket) = Objects::behind(&*backend) else { return Ok(None) };
             Ok(bucket.provable(&path, &tag).await?.map(|source| (backend.clone(), tag, source)))
         };
-        let found = self.flow.request(Step::Source, find).await.map_err(|error| self.source_error(error))?;
+        let found = self.pass.flow.request(Step::Source, find).await.map_err(|error| self.pass.source_error(error))?;
         let Some((backend, tag, source)) = found else { return Ok(None) };
         let Some(from) = Objects::behind(&*backend) else { return Ok(None) };
         let Some(file) = self.file_to_copy(row, source.file(), candidates) else { return Ok(None) };
-        if let Some(keeper) = self.keeper.as_ref().filter(|_| file.digest.is_none())
+        if let Some(keeper) = self.pass.keeper.as_ref().filter(|_| file.digest.is_none())
             && keeper.has_other_object(&row.path, file, &tag).await?
         {
             return Ok(None);
         }
 
-        self.set_aside(&row.path, file.digest, Method::Link).await?;
-        let may_use_parts = file.size > self.target.part_limits().smallest;
+        self.pass.set_aside(&row.path, file.digest, Method::Link).await?;
+        let may_use_parts = file.size > self.pass.target.part_limits().smallest;
         if may_use_parts {
             self.announce(&row.path, UNRECORDED_COPY)?;
         }
-        let copied = self.flow.request(Step::Target, target.copy_proven((from, &source), &row.path, &file)).await?;
+        let copied =
+            self.pass.flow.request(Step::Target, target.copy_proven((from, &source), &row.path, &file)).await?;
         let Some(target_tag) = copied else {
             // The failed copy may have replaced the target's file, so the file must be written whatever the target held
             // before.
             let _ = candidates.there_digest.set(None);
-            return Ok(self.journal.forget_upload(&self.job.id, &row.path).map(|()| None)?);
+            return Ok(self.pass.journal.forget_upload(&self.pass.job.id, &row.path).map(|()| None)?);
         };
-        self.meter.copied(file.size);
-        self.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
+        self.pass.meter.copied(file.size);
+        self.pass.meter.server_side.fetch_add(file.size, Ordering::Relaxed);
         self.report_dropped(row, &source.attributes).await?;
         let work = Changes { server_side: file.size, ..self.work_of_writing(row)? };
         self.done_by(work, row, Entry::File(file), target_tag).await?;
@@ -129,14 +119,14 @@ impl Pass {
     /// The metadata to record for a row whose source object is `found`. `None` if the file must be read, because only a
     /// digest could tell its versions apart.
     fn file_to_copy(&self, row: &Listed, found: File, candidates: &Candidates) -> Option<File> {
-        let listed = (self.detail(row) == Detail::Full).then_some(&row.entry);
+        let listed = (self.pass.detail(row) == Detail::Full).then_some(&row.entry);
         let mut records = candidates.recorded.iter().chain(&candidates.old_name);
         let digest =
             row.entry.digest().or_else(|| records.find(|done| self.has_same_contents(row, None, done))?.entry.digest());
         let replaced = candidates.recorded.as_ref().filter(|done| {
             // A record without a tag came from a manifest, so the target's own checksum is compared instead.
             let is_equal = self.has_same_contents(row, digest, done)
-                || candidates.there.as_ref().is_some_and(|there| self.has_same_checksum(row, there));
+                || candidates.there.as_ref().is_some_and(|there| self.pass.has_same_checksum(row, there));
             !is_equal
         });
         can_record(found, digest, listed, replaced.map(|done| &done.entry)).then_some(File { digest, ..found })
@@ -144,7 +134,7 @@ impl Pass {
 
     /// Whether a journal record, of this path or of another, describes the same contents as a row.
     fn has_same_contents(&self, row: &Listed, digest: Option<Digest>, done: &DoneFile) -> bool {
-        let names_contents = done.path == row.path || self.source(row).0.tag_identifies_contents(&row.tag);
+        let names_contents = done.path == row.path || self.pass.source(row).0.tag_identifies_contents(&row.tag);
         (digest.is_some() && digest == done.entry.digest())
             || (names_contents && !row.tag.0.is_empty() && tag_in(&done.source_tag) == row.tag.0)
     }
@@ -160,22 +150,22 @@ impl Pass {
         let is_old_name =
             |done: &&DoneFile| self.has_same_contents(row, file.digest, done) || has_etag(&done.target_tag);
         if let Some(old) = candidates.old_name.as_ref().filter(is_old_name) {
-            self.steps.mark_renamed(&old.path)?;
+            self.pass.steps.mark_renamed(&old.path)?;
             // A table needs the old name until its commits have changed.
-            if self.tables.around(&old.path).next().is_none() {
-                self.steps.confirm_rename(&old.path)?;
+            if self.pass.tables.around(&old.path).next().is_none() {
+                self.pass.steps.confirm_rename(&old.path)?;
             }
-            self.tally().renamed += 1;
+            self.pass.tally().renamed += 1;
             return Ok(Copied::Known);
         }
         let is_intact = |done: &DoneFile| candidates.there.as_ref().is_some_and(|there| there.tag == done.target_tag);
         if candidates.there.as_ref().is_some_and(|there| has_etag(&there.tag))
             && !candidates.recorded.as_ref().is_some_and(is_intact)
         {
-            self.tally().compared += 1;
+            self.pass.tally().compared += 1;
             return Ok(Copied::Known);
         }
-        self.tally().server_side += file.size;
+        self.pass.tally().server_side += file.size;
         Ok(Copied::New)
     }
 
@@ -188,16 +178,16 @@ impl Pass {
     ) -> Result<bool, FileError> {
         let Some(there) = candidates.there.as_ref().filter(|there| there.size() == file.size) else { return Ok(false) };
         if let Some(done) = candidates.in_previous.as_ref().filter(|done| done.entry == row.entry)
-            && let Some(bucket) = Objects::behind(&*self.target)
+            && let Some(bucket) = Objects::behind(&*self.pass.target)
             && bucket.has_other_md5(&row.path, &there.tag, &done.target_tag).await?
         {
             return Ok(false);
         }
-        let _slot = self.flow.admit(Load::File, file.size.min(self.job.part_size)).await?;
-        match self.read_there(&row.path, || has_contents(&*self.target, &row.path, &there.tag, file)).await {
+        let _slot = self.pass.flow.admit(Load::File, file.size.min(self.pass.job.part_size)).await?;
+        match self.pass.read_there(&row.path, || has_contents(&*self.pass.target, &row.path, &there.tag, file)).await {
             Err(TransferError::Changed { .. } | TransferError::NotFound { .. }) => Ok(false),
             Err(error) => match error.unreadable_file() {
-                Some(reason) if self.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
+                Some(reason) if self.pass.job.is_read_only() => Err(FileError::Skipped(reason, chain(&error))),
                 Some(_) => Ok(false),
                 None => Err(error.into()),
             },

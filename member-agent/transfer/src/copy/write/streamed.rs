@@ -6,8 +6,9 @@
 use blake3::hazmat::ChainingValue;
 use bytes::Bytes;
 
+use super::writer::Writer;
 use crate::backend::Download;
-use crate::copy::state::pass::{FileError, Pass, version};
+use crate::copy::state::pass::{FileError, version};
 use crate::flow::{Load, Step};
 use crate::hashing::digest::{part_value, subtree};
 use crate::records::journal::{Done, DonePart};
@@ -31,22 +32,22 @@ struct WrittenChunk {
     receipt: String,
 }
 
-impl Pass {
+impl Writer {
     /// Whether a part can be streamed. Only a local file accepts a part in several writes.
     pub(crate) fn can_stream(&self, part: Part<'_>) -> bool {
-        self.target.capabilities().is_local
-            && self.source(part.row).0.as_bucket().is_some()
+        self.pass.target.capabilities().is_local
+            && self.pass.source(part.row).0.as_bucket().is_some()
             && self.spool.leftover(part.row, part.offset, part.length).is_none()
     }
 
     /// Copies a part, and records it in the journal.
     pub(crate) async fn stream_part(&self, part: Part<'_>) -> Result<DonePart, FileError> {
-        let slot = self.flow.admit(Load::Part, part.length).await?;
+        let slot = self.pass.flow.admit(Load::Part, part.length).await?;
         let ranges = slot.in_ranges(CHUNK, |at, length| self.stream_range(part, part.offset + at, length));
-        let chunks = self.buffered.read(ranges).await?.into_iter().flatten();
-        let _held = self.buffered.hold();
+        let chunks = self.pass.buffered.read(ranges).await?.into_iter().flatten();
+        let _held = self.pass.buffered.hold();
         drop(slot);
-        self.meter.copied(part.length);
+        self.pass.meter.copied(part.length);
         let (values, mut receipts): (Vec<_>, Vec<_>) = chunks.map(|chunk| (chunk.value, chunk.receipt)).unzip();
         // A local file gives the same receipt for every write.
         let (value, receipt) = (subtree(part.length, CHUNK, &values), receipts.pop().unwrap_or_default());
@@ -61,20 +62,23 @@ impl Pass {
         receipt: String,
     ) -> Result<DonePart, FileError> {
         let done = DonePart { path: part.row.path.clone(), number: part.number, value, receipt };
-        self.flow.time(Step::Record, self.recorder.record(Done::Part(done.clone()))).await?;
+        self.pass.flow.time(Step::Record, self.recorder.record(Done::Part(done.clone()))).await?;
         Ok(done)
     }
 
     async fn stream_range(&self, part: Part<'_>, offset: u64, length: u64) -> Result<Vec<WrittenChunk>, FileError> {
-        let ((backend, path), end) = (self.source(part.row), offset + length);
-        let download = self.read_source(part.row, || backend.download(&path, version(&part.row.tag), offset, length));
-        let mut download = self.flow.time(Step::Source, download).await.map_err(|error| self.source_error(error))?;
+        let ((backend, path), end) = (self.pass.source(part.row), offset + length);
+        let download =
+            self.pass.read_source(part.row, || backend.download(&path, version(&part.row.tag), offset, length));
+        let mut download =
+            self.pass.flow.time(Step::Source, download).await.map_err(|error| self.pass.source_error(error))?;
         let mut written = Vec::new();
         for at in (offset..end).step_by(CHUNK as usize) {
-            let data = self.flow.time(Step::Source, self.next_chunk(&mut download, part.row, at, end - at)).await?;
-            let value = self.flow.time(Step::Hash, async { part_value(at, &data) }).await;
-            let write = self.target.put_part(&part.row.path, part.upload, part.number, at, data);
-            written.push(WrittenChunk { value, receipt: self.flow.time(Step::Target, write).await? });
+            let data =
+                self.pass.flow.time(Step::Source, self.next_chunk(&mut download, part.row, at, end - at)).await?;
+            let value = self.pass.flow.time(Step::Hash, async { part_value(at, &data) }).await;
+            let write = self.pass.target.put_part(&part.row.path, part.upload, part.number, at, data);
+            written.push(WrittenChunk { value, receipt: self.pass.flow.time(Step::Target, write).await? });
         }
         Ok(written)
     }
@@ -92,7 +96,7 @@ impl Pass {
         if let Some(data) = download.next(length).await {
             return Ok(data);
         }
-        let mut data = self.read(row, at, remaining).await?;
+        let mut data = self.pass.read(row, at, remaining).await?;
         *download = data.split_off(length).into();
         Ok(data)
     }

@@ -7,7 +7,7 @@ use fluvial_base::own_names::RAW_KEYS;
 use rusqlite::{Connection, params};
 use tokio::sync::mpsc;
 
-use super::{FILE, Listed, Listing, OpenMount, PAGE, listed, lists_raw_keys, put_directory};
+use super::{FILE, IGNORE_PAGES, Listed, Listing, OpenMount, PAGE, listed, lists_raw_keys, put_directory};
 use crate::TransferError;
 use crate::backend::local::{EXACT, blocking};
 use crate::backend::{LISTING_QUEUE, raw_keys};
@@ -95,7 +95,7 @@ impl Listing {
             let below: Vec<&str> = prefixes.iter().filter_map(|prefix| prefix.strip_prefix(&top)).collect();
             let (sender, receiver) = mpsc::channel(LISTING_QUEUE);
             let list = mount.backend.list_prefixes(&below, sender);
-            if !futures::try_join!(list, listing.receive(mount, number, receiver, None))?.0 {
+            if !futures::try_join!(list, listing.receive(mount, number, receiver, IGNORE_PAGES))?.0 {
                 return Ok(None);
             }
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use fluvial_base::manifest::{Entry, File, RelativePath, Root, walk};
 
-use super::{Listed, Listing, OpenMount, PAGE, Rows, path_at};
+use super::{IGNORE_PAGES, Listed, Listing, OpenMount, PAGE, Rows, path_at};
 use crate::backend::local::blocking;
 use crate::backend::{Detail, Tag};
 use crate::error::NAMED_PATHS;
@@ -35,7 +35,7 @@ impl Listing {
             Some(root) => lacks_digests(root, blocks).await?,
             None => false,
         };
-        Self::list(file, mounts, is_partial.then_some(Detail::Full)).await
+        Self::list(file, mounts, is_partial.then_some(Detail::Full), IGNORE_PAGES).await
     }
 
     /// Creates a listing in `file` that has the entries of a version, each file with the tag that it has in `self`.

@@ -14,7 +14,7 @@ use crate::TransferError;
 use crate::backend::Attributes;
 use crate::backend::local::on_one_thread;
 use crate::copy::job::Mode;
-use crate::copy::state::pass::Pass;
+use crate::copy::write::writer::Writer;
 use crate::flow::{Load, Slot, Step};
 use crate::records::journal::DoneFile;
 use crate::records::listing::Listed;
@@ -28,16 +28,16 @@ const RECORD_AFTER: Duration = Duration::from_millis(50);
 
 /// Divides files into batches and single files. Batches are formed only if there are enough files to keep every stream
 /// busy.
-pub(super) async fn divide(pass: &Arc<Pass>, files: Vec<Listed>) -> Result<Vec<Vec<Listed>>, TransferError> {
-    let length = (files.len() / pass.open_files()).min(MOST_FILES);
-    if length < FEWEST_FILES || !pass.flow.is_local() || pass.job.mode == Mode::Check {
+pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<Vec<Vec<Listed>>, TransferError> {
+    let length = (files.len() / writer.open_files()).min(MOST_FILES);
+    if length < FEWEST_FILES || !writer.pass.flow.is_local() || writer.pass.job.mode == Mode::Check {
         return Ok(files.into_iter().map(|row| vec![row]).collect());
     }
-    let divide = move |pass: &Pass| {
+    let divide = move |writer: &Writer| {
         let (mut groups, mut batch) = (Vec::new(), Vec::new());
         for row in files {
             let is_small = matches!(row.entry, Entry::File(file) if file.size <= LARGEST_FILE);
-            if is_small && row.mount != Listed::NOWHERE && pass.candidates(&row)?.is_empty() {
+            if is_small && row.mount != Listed::NOWHERE && writer.candidates(&row)?.is_empty() {
                 batch.push(row);
             } else {
                 groups.push(vec![row]);
@@ -47,17 +47,17 @@ pub(super) async fn divide(pass: &Arc<Pass>, files: Vec<Listed>) -> Result<Vec<V
         groups.push(batch);
         Ok(groups)
     };
-    pass.blocking(divide).await
+    writer.blocking(divide).await
 }
 
 /// Copies a group from [`divide`]. Returns the files that are to be copied on their own.
-pub(super) async fn copy(pass: &Arc<Pass>, group: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
+pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec<Listed>, TransferError> {
     if group.len() == 1 {
         return Ok(group);
     }
     let (mut rows, mut left) = (group.into_iter(), Vec::new());
     while rows.len() > 0 {
-        let (slot, on_thread) = (pass.flow.admit(Load::File, LARGEST_FILE).await?, pass.clone());
+        let (slot, on_thread) = (writer.pass.flow.admit(Load::File, LARGEST_FILE).await?, writer.clone());
         let series = Box::pin(async move {
             let (began, mut copied) = (Instant::now(), Vec::new());
             for row in rows.by_ref() {
@@ -73,26 +73,26 @@ pub(super) async fn copy(pass: &Arc<Pass>, group: Vec<Listed>) -> Result<Vec<Lis
         });
         let copied;
         (copied, rows, left) = on_one_thread(series).await?;
-        record(pass, copied).await?;
+        record(writer, copied).await?;
     }
     Ok(left)
 }
 
-async fn copy_file(pass: &Pass, row: &Listed, slot: &Slot) -> Result<Option<DoneFile>, TransferError> {
+async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<DoneFile>, TransferError> {
     let Entry::File(listed) = row.entry else { return Ok(None) };
-    let Ok(data) = slot.run(Step::Source, pass.read(row, 0, listed.size)).await else { return Ok(None) };
+    let Ok(data) = slot.run(Step::Source, writer.pass.read(row, 0, listed.size)).await else { return Ok(None) };
     let file = File { digest: Some(Digest::of(&data)), ..listed };
     if listed.digest.is_some() && listed != file {
         return Ok(None);
     }
     let write = async {
-        let Ok(written) = pass.target.put(&row.path, &file, &Attributes::default(), data).await else {
+        let Ok(written) = writer.pass.target.put(&row.path, &file, &Attributes::default(), data).await else {
             return Ok(None);
         };
-        if !pass.trusts(written.checked) && !pass.reads_back(&row.path, &written.tag, &file).await? {
-            return Err(pass.mismatch(&row.path));
+        if !writer.pass.trusts(written.checked) && !writer.reads_back(&row.path, &written.tag, &file).await? {
+            return Err(writer.pass.mismatch(&row.path));
         }
-        let (path, source_tag) = (row.path.clone(), row.revision(pass.detail(row)));
+        let (path, source_tag) = (row.path.clone(), row.revision(writer.pass.detail(row)));
         Ok(Some(DoneFile { path, entry: Entry::File(file), source_tag, target_tag: written.tag }))
     };
     match slot.run(Step::Target, write).await {
@@ -102,17 +102,17 @@ async fn copy_file(pass: &Pass, row: &Listed, slot: &Slot) -> Result<Option<Done
     }
 }
 
-async fn record(pass: &Pass, copied: Vec<DoneFile>) -> Result<(), TransferError> {
+async fn record(writer: &Writer, copied: Vec<DoneFile>) -> Result<(), TransferError> {
     let (files, bytes) = (copied.len() as u64, copied.iter().map(|done| done.entry.totals().bytes).sum::<u64>());
-    let _held = pass.buffered.hold();
+    let _held = writer.pass.buffered.hold();
     let as_added = |file: DoneFile| {
         let work = Changes { added: 1, bytes: file.entry.totals().bytes, ..Changes::default() };
-        pass.handled(file, work)
+        writer.handled(file, work)
     };
     let records = copied.into_iter().map(as_added).collect::<Result<_, _>>()?;
-    pass.flow.time(Step::Record, pass.recorder.record_all(records)).await?;
-    pass.meter.files_copied(files, bytes);
-    let mut tally = pass.tally();
+    writer.pass.flow.time(Step::Record, writer.recorder.record_all(records)).await?;
+    writer.pass.meter.files_copied(files, bytes);
+    let mut tally = writer.pass.tally();
     tally.added += files;
     tally.bytes += bytes;
     Ok(())

@@ -1,0 +1,74 @@
+//! Whether a pass may change its target: its way through the [`Gate`], and what it inherits from earlier copies there.
+
+use super::job::CopyReport;
+use super::state::run::Run;
+use super::succession::Succession;
+use crate::TransferError;
+use crate::gate::{Gate, Intent, Permit};
+
+pub(super) struct Ownership {
+    gate: Gate,
+    succession: Option<Box<Succession>>,
+    permit: Option<Permit>,
+}
+
+impl Ownership {
+    /// Fails if the target is known to belong to other work.
+    pub(super) async fn check(Run { job, ctx, .. }: &Run) -> Result<Self, TransferError> {
+        let gate = ctx.gate.clone().unwrap_or_else(|| Gate::new(job.target.clone()));
+        gate.open(Intent::Nothing).await?;
+        let succession = Box::pin(Succession::find(job, &gate, &ctx.journal)).await?.map(Box::new);
+        Ok(Self { gate, succession, permit: None })
+    }
+
+    /// Whether [`Self::inherit`] changes the job's files in the journal.
+    pub(super) fn inherits(&self) -> bool {
+        self.succession.as_ref().is_some_and(|succession| succession.inherits())
+    }
+
+    pub(super) async fn inherit(&self, run: &mut Run) -> Result<(), TransferError> {
+        match &self.succession {
+            Some(succession) => Box::pin(succession.inherit(&mut run.job, &run.ctx.blocks)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the gate's checks for a pass that ends with its plan.
+    pub(super) async fn check_plan(&self, intent: Intent) -> Result<(), TransferError> {
+        self.gate.open(intent).await.map(drop)
+    }
+
+    /// Claims the target before the first change. Later calls return the same permit.
+    pub(super) async fn claim(&mut self, intent: Intent) -> Result<&Permit, TransferError> {
+        let permit = match self.permit.take() {
+            Some(permit) => permit,
+            None => {
+                let permit = self.gate.open(intent).await?;
+                if let Some(succession) = &mut self.succession {
+                    Box::pin(succession.confirm(intent == Intent::Change)).await?;
+                }
+                permit
+            }
+        };
+        Ok(self.permit.insert(permit))
+    }
+
+    /// Publishes which files the copy has for whoever continues it. `is_partial` says that the pass has listed only some
+    /// paths.
+    pub(super) async fn end(
+        self,
+        run: &Run,
+        report: Option<&CopyReport>,
+        is_partial: bool,
+    ) -> Result<(), TransferError> {
+        match self.succession {
+            Some(succession) if run.job.dry_run => succession.end_plan().await,
+            // The record takes time in proportion to the whole copy, so a pass over a few paths leaves it to the next full
+            // one.
+            Some(mut succession) if !is_partial && report.is_some_and(|report| report.listed_root.is_some()) => {
+                Box::pin(succession.publish()).await
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! The modes of the source's and the target's top directory, which no listing has.
+
+use std::sync::Arc;
+
+use fluvial_base::manifest::RelativePath;
+use tokio::sync::OnceCell;
+
+use crate::TransferError;
+use crate::backend::StorageBackend;
+use crate::records::listing::{OpenMount, top_mode};
+
+/// Each end is asked until it has answered once. Clones share the answers.
+#[derive(Clone, Default)]
+pub(crate) struct TopModes {
+    source: Arc<OnceCell<Option<u32>>>,
+    target: Arc<OnceCell<Option<u32>>>,
+}
+
+impl TopModes {
+    pub(crate) async fn of_source(&self, sources: &[OpenMount]) -> Result<Option<u32>, TransferError> {
+        self.source.get_or_try_init(|| top_mode(sources)).await.copied()
+    }
+
+    pub(crate) async fn of_target(&self, target: &dyn StorageBackend) -> Result<Option<u32>, TransferError> {
+        let top = RelativePath::root();
+        self.target.get_or_try_init(|| target.directory_mode(&top)).await.copied()
+    }
+}

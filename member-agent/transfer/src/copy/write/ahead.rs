@@ -1,0 +1,219 @@
+//! Writes the first files of a new copy while the source is still being listed.
+//!
+//! A plan needs both listings. But if no limit depends on the total, it is certain to add every file that the target lacks.
+//! Such files are written as their pages arrive, and [`Steps`] remembers them, so that the planned writes leave them out.
+//! Whatever needs the whole listing waits for the plan: the commits of tables, raw keys, empty directories, and every file
+//! that fails.
+//!
+//! Invariants: nothing is replaced or removed here, and it is always safe to stop early.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use fluvial_base::manifest::{Entry, RelativePath, Totals};
+use fluvial_base::transfer::Payload;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::directories;
+use super::file::{record_intents, spawn_copies};
+use super::writer::Writer;
+use crate::TransferError;
+use crate::backend::{Tag, raw_keys};
+use crate::copy::job::Mode;
+use crate::copy::nodes::machines_for;
+use crate::copy::ownership::Ownership;
+use crate::copy::plan;
+use crate::copy::state::arrivals::{Arrivals, Page};
+use crate::copy::state::pass::{Pass, settle_all};
+use crate::copy::state::run::Run;
+use crate::copy::state::steps::Steps;
+use crate::copy::state::tables::Tables;
+use crate::gate::Intent;
+use crate::records::journal::Stage;
+use crate::records::listing::{Listed, Listing};
+use crate::records::table_formats::{Commit, is_temporary};
+
+/// The number of files that other nodes are invited for, since the true number is not known yet.
+const ASSUMED_FILES: u64 = 1_000_000;
+
+/// Writes until the listing has ended and its queued pages are done. Returns the steps, unless it has not begun.
+pub(crate) async fn write(
+    run: &Run,
+    ownership: &mut Ownership,
+    Arrivals { mut pages, totals, target }: Arrivals,
+) -> Result<Option<Steps>, TransferError> {
+    let Some(intent) = intent(run) else { return Ok(None) };
+    let Ok(at_target) = target.await else { return Ok(None) };
+    if !is_new_or_interrupted(run, &at_target)? {
+        return Ok(None);
+    }
+    // If the listing has ended already, the plan comes soon enough.
+    let Some(Page { listing, rows }) = pages.recv().await.filter(|_| !pages.is_closed()) else { return Ok(None) };
+
+    let steps = Steps::create(&run.file("steps"))?;
+    let pass = Pass::new(run, listing, at_target, Tables::default(), steps.clone())?;
+    let listed = *totals.borrow();
+    run.flow.prepare(mean_size(listed));
+    plan::check_storage_class(&pass).await?;
+    ownership.claim(intent).await?;
+    if let Mode::Mirror { .. } = run.job.mode {
+        pass.journal.start(&run.job.id, &run.job.target.redacted(), None)?;
+        pass.journal.set_stage(&run.job.id, &Stage::Updating)?;
+    }
+    directories::create_top(&pass, &run.top_modes).await?;
+
+    let stop = CancellationToken::new();
+    let written = Writer::run(run, &pass, Some(stop.clone()), async |writer| {
+        tokio::select! {
+            biased;
+            never = show_totals(run, totals.clone()) => never,
+            done = writer.with_nodes(work_for_nodes(totals), Box::pin(write_pages(&writer, rows, pages, &stop))) => done,
+        }
+    });
+    written.await.map(|()| Some(steps))
+}
+
+/// What the job does to its target, if it may begin before it knows the whole source.
+fn intent(Run { job, ctx, .. }: &Run) -> Option<Intent> {
+    let has_limit = job.max_bytes.is_some() || ctx.max_size.is_some();
+    // Owners, locks and the files of a version are checked against the listing before the first write.
+    let has_checks = job.keeps_owners || job.keeps_locks || job.source_root.is_some();
+    match job.mode {
+        _ if job.dry_run || has_limit || has_checks => None,
+        Mode::Create => Some(Intent::Create),
+        Mode::Continue | Mode::Mirror { previous: None, .. } => Some(Intent::Change),
+        // A later pass of a mirror looks for renamed files, and stops before any change if it would remove too many.
+        Mode::Mirror { .. } | Mode::Check => None,
+    }
+}
+
+/// Whether the target is empty, or is what an interrupted first pass has left.
+fn is_new_or_interrupted(Run { job, ctx, .. }: &Run, at_target: &Listing) -> Result<bool, TransferError> {
+    // An entry that no listing can hold may be in the way of any file.
+    if at_target.has_report()? {
+        return Ok(false);
+    }
+    if !at_target.has_more_than(0)? {
+        return Ok(true);
+    }
+    // Others may have written there since the interruption. Under these rules, their files stop the pass or go first.
+    let needs_plan =
+        job.mode.rules().is_some_and(|rules| rules.keep_foreign || rules.takes_equal || rules.delete_before);
+    let unfinished = if job.mode.is_in_place() { Stage::Updating } else { Stage::Copying };
+    Ok(!needs_plan && ctx.journal.job(&job.id)?.is_some_and(|(_, root, stage)| root.is_none() && stage == unfinished))
+}
+
+fn mean_size(totals: Totals) -> u64 {
+    totals.bytes / totals.files.max(1)
+}
+
+/// Keeps the progress's totals up to date, and never ends.
+async fn show_totals<T>(run: &Run, mut totals: watch::Receiver<Totals>) -> T {
+    let mut has_ended = false;
+    loop {
+        run.meter.listed(*totals.borrow_and_update(), has_ended);
+        if has_ended {
+            return std::future::pending().await;
+        }
+        has_ended = totals.changed().await.is_err();
+    }
+}
+
+/// Waits until the files that have been listed are enough for several machines, or the listing has ended.
+async fn work_for_nodes(mut totals: watch::Receiver<Totals>) -> Payload {
+    let work = |totals: &Totals| Payload::of_totals(totals.bytes, totals.files);
+    let _ = totals.wait_for(|totals| machines_for(work(totals)) > 1).await;
+    let listed = *totals.borrow();
+    if totals.has_changed().is_err() {
+        return work(&listed);
+    }
+    Payload::of_totals(mean_size(listed).saturating_mul(ASSUMED_FILES), ASSUMED_FILES)
+}
+
+async fn write_pages(
+    writer: &Arc<Writer>,
+    first: Vec<Listed>,
+    mut pages: mpsc::Receiver<Page>,
+    stop: &CancellationToken,
+) -> Result<(), TransferError> {
+    let mut set = JoinSet::new();
+    let mut next = Some(first);
+    while let Some(rows) = next.filter(|_| !stop.is_cancelled()) {
+        let (folders, files) = writer.blocking(move |writer| prepare(writer, rows)).await?;
+        if !folders.is_empty() {
+            let created = directories::create(&writer.pass, folders).await;
+            writer.pass.buffered.before_failing(created.as_ref().err()).await;
+            created?;
+        }
+        spawn_copies(writer, &mut set, files).await?;
+        next = pages.recv().await.map(|page| page.rows);
+    }
+    settle_all(&mut set).await
+}
+
+/// Chooses the files of a page that can be written now, and records that. Returns the directories that must be made for
+/// them, parents first, and the files.
+fn prepare(writer: &Writer, mut rows: Vec<Listed>) -> Result<(Vec<Listed>, Vec<Listed>), TransferError> {
+    let pass = &writer.pass;
+    let has_report = pass.listing.has_report()?;
+    let mut parents = Parents { writer, is_usable: HashMap::new(), new: BTreeMap::new() };
+    let mut files = Vec::with_capacity(rows.len());
+    // In path order, the files of one directory follow each other, and the journal's pages are written one by one.
+    rows.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+    for row in rows {
+        let path = &row.path;
+        let waits_for_plan = row.entry.is_directory()
+            || raw_keys::is_raw(path)
+            || Commit::at(path).is_some()
+            || is_temporary(path.as_str())
+            || pass.target.refuses_name(path).is_some()
+            || (has_report && pass.listing.reported(path)?.is_some_and(|reason| reason.is_failure()))
+            || (!writer.has_empty_target && pass.at_target.get(path)?.is_some())
+            || (!is_from_tree(pass, &row) && pass.listing.has_children(path)?);
+        if !waits_for_plan && parents.admit(path.parent(), row.mount)? {
+            files.push(row);
+        }
+    }
+    let files = pass.steps.write_ahead(files)?;
+    let folders: Vec<_> = parents.new.into_values().collect();
+    record_intents(writer, folders.iter().chain(&files).map(|row| row.path.clone()).collect())?;
+    Ok((folders, files))
+}
+
+/// In a bucket, an object may have the name of a directory.
+fn is_from_tree(pass: &Pass, row: &Listed) -> bool {
+    pass.sources[row.mount].backend.capabilities().has_directories()
+}
+
+/// The directories above the files of one page.
+struct Parents<'a> {
+    writer: &'a Writer,
+    is_usable: HashMap<RelativePath, bool>,
+    /// The directories that the target lacks.
+    new: BTreeMap<RelativePath, Listed>,
+}
+
+impl Parents<'_> {
+    /// Whether files can be written into a directory now. They cannot if either end has a file at or above it.
+    fn admit(&mut self, directory: Option<RelativePath>, mount: usize) -> Result<bool, TransferError> {
+        let Some(path) = directory.filter(|path| !path.is_root()) else { return Ok(true) };
+        if let Some(is_usable) = self.is_usable.get(&path) {
+            return Ok(*is_usable);
+        }
+        let pass = &self.writer.pass;
+        let listed = pass.listing.get(&path)?;
+        let there = pass.at_target.get(&path)?;
+        let is_usable = listed.iter().chain(&there).all(|row| row.entry.is_directory())
+            && !pass.listing.reported(&path)?.is_some_and(|reason| reason.is_failure())
+            && self.admit(path.parent(), mount)?;
+        let is_missing = there.is_none() && pass.target.capabilities().has_directories();
+        if is_usable && is_missing && pass.steps.writes.get(&path)?.is_none() {
+            let implied = Listed { path: path.clone(), entry: Entry::DIRECTORY, tag: Tag(String::new()), mount };
+            self.new.insert(path.clone(), listed.unwrap_or(implied));
+        }
+        self.is_usable.insert(path, is_usable);
+        Ok(is_usable)
+    }
+}

@@ -1,0 +1,143 @@
+//! What the streams of the write stage share, and how they record a finished file.
+
+use std::sync::{Arc, OnceLock};
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::{Entry, File};
+use fluvial_base::transfer::Changes;
+use tokio::sync::{OnceCell, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use super::recorder::{Recorder, recorder};
+use super::spool::Spool;
+use crate::TransferError;
+use crate::backend::{Tag, written_mode};
+use crate::copy::job::Mode;
+use crate::copy::nodes::{Cluster, Pool};
+use crate::copy::state::pass::Pass;
+use crate::copy::state::run::Run;
+use crate::flow::Step;
+use crate::records::journal::{Done, DoneFile, Outcome};
+use crate::records::listing::Listed;
+
+/// How many files of a pass may have a [`Delta`](super::delta::Delta) at the same time.
+const DELTAS: usize = 16;
+
+pub(crate) struct Writer {
+    pub(crate) pass: Arc<Pass>,
+    /// Set while there is no plan yet. It is cancelled to leave all further files to the plan.
+    pub(super) ahead: Option<CancellationToken>,
+    /// Whether the target had no entry when the pass began. No file need then be looked up in its listing or in the plan.
+    pub(super) has_empty_target: bool,
+    pub(super) recorder: Recorder,
+    pub(super) spool: Spool,
+    /// One permit for each file that is compared with its old version, or assembled from it.
+    pub(super) deltas: Arc<Semaphore>,
+    /// Whether the target has kept the tags of the first object that was written with tags.
+    pub(super) shows_tags: OnceCell<bool>,
+    pub(super) cluster: Option<Arc<dyn Cluster>>,
+    /// Set once there has turned out to be enough work for several machines.
+    pub(super) pool: OnceLock<Arc<Pool>>,
+}
+
+impl Writer {
+    /// Runs `work` with a new writer, beside the loop that commits its records and the watch for bottlenecks.
+    pub(crate) async fn run<T, F: Future<Output = Result<T, TransferError>>>(
+        run: &Run,
+        pass: &Arc<Pass>,
+        ahead: Option<CancellationToken>,
+        work: impl FnOnce(Arc<Self>) -> F,
+    ) -> Result<T, TransferError> {
+        let Pass { job, journal, target, flow, meter, .. } = &**pass;
+        let synced = (!job.is_read_only()).then(|| target.clone());
+        let (recorder, commits) =
+            recorder(job.id.clone(), job.operation.clone(), journal.clone(), synced, flow.clone());
+        let writer = Self {
+            pass: pass.clone(),
+            ahead,
+            has_empty_target: !pass.at_target.has_more_than(0)?,
+            recorder,
+            spool: Spool::open(journal, &job.id, !run.has_only_local_sources()),
+            deltas: Arc::new(Semaphore::new(DELTAS)),
+            shows_tags: OnceCell::new(),
+            cluster: run.ctx.cluster.clone(),
+            pool: OnceLock::new(),
+        };
+        // An error of the recorder's loop is the cause of any other, so it takes priority.
+        tokio::select! {
+            biased;
+            Err(error) = commits => Err(error),
+            result = Box::pin(work(Arc::new(writer))) => result,
+            never = flow.watch(|bottleneck| meter.limited_by(bottleneck)) => match never {},
+        }
+    }
+
+    /// Runs a call that uses the listings or the journal on a blocking thread.
+    pub(super) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        call: impl FnOnce(&Self) -> Result<T, TransferError> + Send + 'static,
+    ) -> Result<T, TransferError> {
+        let writer = self.clone();
+        self.pass.blocking(move |_| call(&writer)).await
+    }
+
+    /// The file or link that the target had at a row's path.
+    pub(super) fn replaced_by(&self, row: &Listed) -> Result<Option<Listed>, TransferError> {
+        if self.has_empty_target {
+            return Ok(None);
+        }
+        Ok(self.pass.at_target.get(&row.path)?.filter(|there| !there.entry.is_directory()))
+    }
+
+    /// Records that `entry` was transferred to the target for a row. Report the attributes that it has lost first: only
+    /// then are they recorded with it, and outlast the pass.
+    pub(super) async fn done(&self, row: &Listed, entry: Entry, target_tag: Tag) -> Result<(), TransferError> {
+        let work = self.work_of_writing(row)?;
+        self.done_by(work, row, entry, target_tag).await
+    }
+
+    /// The counts of a row that is written in full.
+    pub(super) fn work_of_writing(&self, row: &Listed) -> Result<Changes, TransferError> {
+        let replaces = self.replaced_by(row)?.is_some() || self.pass.in_previous(&row.path)?.is_some();
+        let bytes = row.entry.totals().bytes;
+        Ok(Changes { added: u64::from(!replaces), changed: u64::from(replaces), bytes, ..Changes::default() })
+    }
+
+    /// Like [`Self::done`], for an entry that has got to the target by some other `work`.
+    pub(super) async fn done_by(
+        &self,
+        work: Changes,
+        row: &Listed,
+        entry: Entry,
+        target_tag: Tag,
+    ) -> Result<(), TransferError> {
+        let file =
+            DoneFile { path: row.path.clone(), entry, source_tag: row.revision(self.pass.detail(row)), target_tag };
+        self.pass.flow.time(Step::Record, self.recorder.record(self.handled(file, work)?)).await?;
+        self.pass.meter.file_done();
+        Ok(())
+    }
+
+    /// The record of a file, with the loss that the report has for it.
+    pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
+        let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
+        let drops_them = self.pass.target.capabilities().has_directories() && !self.pass.job.keeps_owners;
+        if has_special_bits && drops_them && self.pass.job.mode != Mode::Check {
+            self.pass.report(
+                &file.path,
+                FileReason::MetadataDropped,
+                "its setuid or setgid bit is kept only with --keep-owners",
+            )?;
+        }
+        let kinds =
+            [(work.added, FileReason::Added), (work.changed, FileReason::Changed), (work.renamed, FileReason::Renamed)];
+        if let Some((_, reason)) = kinds.into_iter().find(|(files, _)| *files > 0 && !file.entry.is_directory()) {
+            self.pass.name_change(&file.path, reason, "")?;
+        }
+        let reported = self.pass.listing.row_of(file.path.as_str())?;
+        let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
+        // What a folder's file loses is reported by every listing. What an object loses shows only when it is written.
+        let keeps_loss = work.compared > 0 && self.pass.sources.iter().any(|mount| mount.backend.keeps_attributes());
+        Ok(Done::Handled(file, Box::new(Outcome { work, loss, keeps_loss })))
+    }
+}
