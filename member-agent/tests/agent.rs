@@ -75,6 +75,7 @@ impl Bed {
             current_root: None,
             changes: None,
             leaves_objects: false,
+            stops_after: None,
             known_digests: None,
             folders: Default::default(),
         })
@@ -367,6 +368,7 @@ async fn permanent_failure_is_reported_with_a_reason() {
         current_root: None,
         changes: None,
         leaves_objects: false,
+        stops_after: None,
         known_digests: None,
         folders: Default::default(),
     };

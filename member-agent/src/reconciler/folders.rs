@@ -129,6 +129,7 @@ mod tests {
                 current_root: None,
                 changes: None,
                 leaves_objects: false,
+                stops_after: None,
                 known_digests: None,
                 folders: Default::default(),
             })

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use fluvial_base::causes::chain;
 use fluvial_base::file_report::{FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::{DIRECTORY_MODE, Edit, Entry, Root, Totals, diff, lookup};
-use fluvial_base::transfer::LARGE_LISTING;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::Semaphore;
@@ -89,8 +88,7 @@ fn generation_name(generation: i64) -> String {
 #[allow(clippy::large_enum_variant, reason = "a scan returns one, and nobody collects them")]
 pub enum Scanned {
     Complete(Scan),
-    /// The totals of a listing that lacks the metadata of its objects. From [`LARGE_LISTING`] files on, they are only those
-    /// of its beginning.
+    /// The totals of a listing that lacks the metadata of its objects, or of the beginning of one that was stopped.
     Listed(Totals),
 }
 
@@ -124,7 +122,7 @@ pub fn scan<'a>(
     cancel: CancellationToken,
 ) -> BoxFuture<'a, Result<Scan, TransferError>> {
     async move {
-        match scan_or_list(mounts, blocks, history, false, cancel).await? {
+        match scan_or_list(mounts, blocks, history, None, cancel).await? {
             Scanned::Complete(scan) => Ok(scan),
             Scanned::Listed(_) => unreachable!("only a scan that leaves the objects to a sync ends early"),
         }
@@ -132,8 +130,8 @@ pub fn scan<'a>(
     .boxed()
 }
 
-/// Like [`scan()`]. If `leaves_objects` is set, a sync will read the objects anyway, so the scan returns only the
-/// totals instead of requesting each object's metadata, and does not finish a large listing.
+/// Like [`scan()`]. If `stops_after` is given, a sync will list and read the files anyway. The scan then stops after that
+/// many files, and returns only the totals instead of requesting each object's metadata.
 ///
 /// # Errors
 /// As [`scan()`].
@@ -141,11 +139,11 @@ pub fn scan_or_list<'a>(
     mounts: &'a [OpenMount],
     blocks: &'a BlockStore,
     history: ScanHistory,
-    leaves_objects: bool,
+    stops_after: Option<u64>,
     cancel: CancellationToken,
 ) -> BoxFuture<'a, Result<Scanned, TransferError>> {
     async move {
-        let scanned = cancel.run_until_cancelled(Box::pin(run(mounts, blocks.clone(), history, leaves_objects))).await;
+        let scanned = cancel.run_until_cancelled(Box::pin(run(mounts, blocks.clone(), history, stops_after))).await;
         scanned.unwrap_or(Err(TransferError::Cancelled { op: "scan" }))
     }
     .boxed()
@@ -155,7 +153,7 @@ async fn run(
     mounts: &[OpenMount],
     blocks: BlockStore,
     history: ScanHistory,
-    leaves_objects: bool,
+    stops_after: Option<u64>,
 ) -> Result<Scanned, TransferError> {
     let scratch = blocks.scratch()?;
     let previous = history.listing.as_deref().and_then(Listing::open_kept);
@@ -165,15 +163,15 @@ async fn run(
         return Ok(Scanned::Complete(scan));
     }
     let file = scratch.path().join("listed");
-    let most = leaves_objects.then_some(LARGE_LISTING);
-    let listed = match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, most)).await? {
+    let listed = match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, stops_after)).await?
+    {
         ControlFlow::Continue(listed) => listed,
         // A store may have listed some objects twice, which leaves fewer rows.
         ControlFlow::Break(totals) => {
-            return Ok(Scanned::Listed(Totals { files: totals.files.max(LARGE_LISTING), ..totals }));
+            return Ok(Scanned::Listed(Totals { files: totals.files.max(stops_after.unwrap_or(0)), ..totals }));
         }
     };
-    if leaves_objects && mounts.iter().any(asks) {
+    if stops_after.is_some() && mounts.iter().any(asks) {
         let listed = listed.clone();
         if let Some(totals) = blocking(move || totals_if_undescribed(&listed)).await? {
             return Ok(Scanned::Listed(totals));

@@ -9,6 +9,8 @@ pub const DEFAULT_STREAMS: u32 = 16;
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
 /// From this many files on, a listing takes long enough that nothing should wait for it or repeat it needlessly.
 pub const LARGE_LISTING: u64 = 50_000;
+/// The first scan of a dataset stops after this many files if a sync is about to list them. It is one page of S3.
+pub const FIRST_PAGE: u64 = 1000;
 /// Stands for "no limit" on a number of files. It is the largest integer that all JSON readers represent exactly.
 pub const UNLIMITED: u64 = (1 << 53) - 1;
 

@@ -97,6 +97,10 @@ pub struct ScanWork {
     /// A sync is about to read the objects. So if their metadata would cost one request each, the scan only lists them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaves_objects: bool,
+    /// With `leaves_objects`, the scan stops once it has found this many files. Earlier releases neither send nor read it,
+    /// and stop at `LARGE_LISTING`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stops_after: Option<u64>,
     #[serde(default, skip_serializing_if = "FolderCheck::is_default")]
     pub folders: FolderCheck,
 }

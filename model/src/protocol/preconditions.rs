@@ -90,6 +90,7 @@ mod tests {
                 current_root: None,
                 changes: None,
                 leaves_objects: false,
+                stops_after: None,
                 known_digests: None,
                 folders: FolderCheck { is_elsewhere, accepts_move, ..FolderCheck::default() },
             });

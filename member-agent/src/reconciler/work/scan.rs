@@ -4,6 +4,7 @@ use fluvial_model::kinds::dataset::history::KnownDigests;
 use fluvial_model::protocol::desired::{Endpoint, ScanWork};
 use fluvial_model::protocol::report::{Problem, Report, ScanReport, Version};
 use fluvial_model::reason::Reason;
+use fluvial_model::transfer::LARGE_LISTING;
 use fluvial_transfer::records::listing::OpenMount;
 use fluvial_transfer::scan::{Copied, Digests, Scanned, scan_or_list};
 use fluvial_transfer::{Access, ScanHistory, TransferError};
@@ -60,7 +61,8 @@ impl ScanTasks {
         }
         let (found, top_mode) = {
             let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
-            let scan = scan_or_list(&mounts, &self.core.blocks, history, work.leaves_objects, cancel.clone());
+            let stops_after = work.leaves_objects.then(|| work.stops_after.unwrap_or(LARGE_LISTING));
+            let scan = scan_or_list(&mounts, &self.core.blocks, history, stops_after, cancel.clone());
             // An error of `top_mode` is held back until the scan has ended, because the scan's error explains more.
             let both = async {
                 tokio::try_join!(scan, async { Ok(fluvial_transfer::records::listing::top_mode(&mounts).await) })
@@ -76,7 +78,15 @@ impl ScanTasks {
             Scanned::Complete(found) => found,
             Scanned::Listed(totals) => {
                 let listed = Some(report::totals(totals));
-                return Ok(Report::Scan(ScanReport { generation, request, listed, top_mode, ..ScanReport::default() }));
+                let folders = self.core.find_folders(&work.folders, &work.sources).await?;
+                return Ok(Report::Scan(ScanReport {
+                    generation,
+                    request,
+                    listed,
+                    top_mode,
+                    folders,
+                    ..ScanReport::default()
+                }));
             }
         };
         blocks::push(&self.core.link, &self.core.blocks, found.root, &work.dataset.namespace).await?;

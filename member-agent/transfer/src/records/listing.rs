@@ -13,13 +13,14 @@ pub(crate) mod version;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{BuildError, Built, DIRECTORY_MODE, Digest, Entry, RelativePath, Totals, TreeBuilder};
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
 use tokio::sync::mpsc;
 
@@ -358,7 +359,14 @@ impl Listing {
                 }
                 _ => mount.backend.list(detail.unwrap_or_else(|| mount.backend.source_detail()), sender),
             };
-            if futures::try_join!(list, self.receive(mount, number, receiver, on_page))?.1.is_break() {
+            let receive = pin!(self.receive(mount, number, receiver, on_page));
+            let received = match select(list, receive).await {
+                Either::Left((listed, receive)) => listed.map(|()| receive)?.await?,
+                // A listing that is broken off does not wait for the page that it has asked for.
+                Either::Right((Ok(ControlFlow::Continue(())), list)) => ControlFlow::Continue(list.await?),
+                Either::Right((received, _)) => received?,
+            };
+            if received.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

@@ -1,13 +1,15 @@
-//! ③⑧ Lets a sync create the first version of a bucket, so that each object costs only one request.
+//! ③⑧ Lets a sync create the first version of a dataset, so that its sources are listed once, and each object costs only
+//! one request.
 //!
 //! If a store's listing lacks modes and times, a scan needs one request for each object, and the sync then needs
 //! another to read it. So while a sync, and nothing else, waits for the first version, the scan only lists the bucket.
 //! The sync starts from that listing, and its pass counts as the scan. If the pass fails, or something else needs a
 //! version meanwhile, the scan continues with the objects that were not copied yet.
 //!
-//! The scan of a large bucket stops after [`LARGE_LISTING`] objects, so that the sync can copy while it lists. Until that
+//! Such a scan stops after its [`FIRST_PAGE`], also in a folder, because the sync lists the rest while it copies. Until that
 //! sync has ended, the dataset's totals are only a lower bound.
 
+use fluvial_kinds::locations::is_registered;
 use jiff::Timestamp;
 
 use super::context::{Inputs, condition};
@@ -17,16 +19,17 @@ use crate::kinds::{Dataset, DatasetStatus};
 use crate::meta::{Condition, ConditionStatus, set_condition};
 use crate::protocol::report::{ScanReport, Totals};
 use crate::registration;
-use crate::transfer::LARGE_LISTING;
+use crate::tenancy::folders;
+use crate::transfer::FIRST_PAGE;
 
-/// Whether the first scan has left a large listing to a sync, so that the dataset's size is not known.
+/// Whether the first scan has left the rest of its listing to a sync, so that the dataset's size is not known.
 pub(crate) fn has_stopped_early(dataset: &Dataset) -> bool {
     rescan::reading_metadata_since(dataset).is_some()
-        && dataset.status.as_ref().is_some_and(|it| it.files >= LARGE_LISTING)
+        && dataset.status.as_ref().is_some_and(|it| it.files >= FIRST_PAGE)
 }
 
 /// Whether the sync with this uid still keeps the scan from reading the objects. During a pause, that is worthwhile only
-/// for a large bucket.
+/// if the scan has more to list.
 pub(super) fn is_under_way(inputs: &Inputs<'_>, sync: &str) -> bool {
     inputs.active.contains(&sync) || (inputs.paused.contains(&sync) && has_stopped_early(inputs.dataset))
 }
@@ -39,7 +42,10 @@ pub(super) fn leaves_objects(inputs: &Inputs<'_>, status: &DatasetStatus) -> boo
         || !inputs.migrations.is_empty()
         || registration::cluster_of(inputs.dataset).is_some()
         || rescan::is_requested_by_user(inputs.dataset);
-    status.first_sync.is_some() && !is_needed
+    // A dataset that was registered for a sync is stored a moment before that sync.
+    let is_unlisted = status.root.is_none() && rescan::reading_metadata_since(inputs.dataset).is_none();
+    let expects_sync = is_registered(&inputs.dataset.metadata) && is_unlisted;
+    (status.first_sync.is_some() || expects_sync) && !is_needed
 }
 
 /// Records the totals and the cluster of the listing, which the sync needs in order to start.
@@ -54,10 +60,14 @@ pub(super) fn record_listing(
         // The condition is removed first, so that its transition time becomes the time of this listing.
         status.conditions.retain(|condition| condition.kind != scanned::CONDITION);
     }
-    let more = if totals.files >= LARGE_LISTING { " or more" } else { "" };
-    let message = format!("{cluster} has listed {}{more} objects, whose modes and times are being read", totals.files);
+    let message = if totals.files >= FIRST_PAGE {
+        format!("{cluster} has listed {} files, and a sync lists the rest", totals.files)
+    } else {
+        format!("{cluster} has listed {} objects, whose modes and times are being read", totals.files)
+    };
     condition(inputs, status, scanned::CONDITION, ConditionStatus::False, scanned::READING_METADATA, &message);
     (status.files, status.total_bytes, status.top_mode) = (totals.files, totals.bytes, report.top_mode);
+    folders::record(inputs.dataset, status, &cluster, &report.folders);
     status.source_cluster = Some(cluster);
 }
 

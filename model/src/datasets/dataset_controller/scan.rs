@@ -22,6 +22,7 @@ use crate::protocol::report::{Report, ScanReport, Totals, Version};
 use crate::reason::Reason;
 use crate::routing::route;
 use crate::tenancy::folders;
+use crate::transfer::FIRST_PAGE;
 
 /// The reason of the `Scanned` condition while no result is known.
 const WAITING: &str = "Waiting";
@@ -32,7 +33,7 @@ enum Outcome<'a> {
     Scanned { cluster: String, version: &'a Version, report: &'a ScanReport },
     /// Sources that had files have none, as when their volume is not mounted.
     UnexpectedlyEmpty,
-    /// A bucket is listed for the first time, and a sync is to read the metadata of its objects.
+    /// The sources are listed for the first time, and a sync is to finish that.
     Listed { cluster: String, totals: Totals, report: &'a ScanReport },
     /// A cluster has the scan and has not reported yet. The notes include why earlier clusters failed.
     Running { notes: Vec<String> },
@@ -75,6 +76,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     };
     let changes = if engine.is_some() { None } else { rescan::partial(dataset, &next.status, inputs.now) };
     let has_digests = has_current_version(dataset, &next.status) && next.status.digested;
+    let leaves_objects = first_sync::leaves_objects(inputs, &next.status);
     let scan = ScanWork {
         dataset: key(dataset),
         generation: dataset.metadata.generation,
@@ -85,7 +87,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         current_root: if has_digests { next.status.root.clone() } else { None },
         known_digests: digests_at_sources(&next.status).map(|known| (known, next.status.observed_generation)),
         changes,
-        leaves_objects: first_sync::leaves_objects(inputs, &next.status),
+        leaves_objects,
+        stops_after: leaves_objects.then_some(FIRST_PAGE),
         folders: FolderCheck::default(),
     };
     let outcome = match clusters {

@@ -169,22 +169,23 @@ impl<'a> State<'a> {
     }
 
     /// Records in the dataset's status whether this sync is about to create the first version of a dataset whose
-    /// sources are all buckets.
+    /// sources are all buckets or folders.
     fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
         let DataMigrate { metadata, spec, .. } = self.inputs.operation;
         self.known.first_sync.take_if(|sync| *sync == metadata.uid);
-        // The sync of a large bucket may also be waiting for a Link's window, or for its agent.
+        // A sync that has the rest to list may also be waiting for a Link's window, or for its agent.
         let will_list = self.size_is_unknown() && !self.status.operation.phase.is_final() && spec.version.is_empty();
         let reads_sources = self.awaits_listing || will_list || work.is_some_and(|work| work.root.is_none());
-        let is_in_buckets =
-            |dataset: &Dataset| route::mount_endpoints(dataset).iter().all(|it| it.uri.is_object_store());
+        let has_plain_sources = |dataset: &Dataset| {
+            route::mount_endpoints(dataset).iter().all(|source| source.uri.is_object_store() || source.uri.is_folder())
+        };
         if self.known.root.is_none()
             && reads_sources
             && spec.mode == MigrateMode::Sync
             && spec.to.external_storage.is_none()
             && !spec.common.dry_run
             && hold::is_active(self.inputs.operation)
-            && self.inputs.dataset.is_some_and(is_in_buckets)
+            && self.inputs.dataset.is_some_and(has_plain_sources)
         {
             self.known.first_sync.get_or_insert_with(|| metadata.uid.clone());
         }

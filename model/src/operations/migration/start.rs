@@ -348,7 +348,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         server_side: state.action.mirror().server_side && matches!(request.task, Task::Mirror { .. }),
         keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
         keeps_locks: state.action.mirror().keep_locks && matches!(request.task, Task::Mirror { .. }),
-        copies_while_listing: state.total_files() >= LARGE_LISTING,
+        copies_while_listing: state.size_is_unknown() || state.total_files() >= LARGE_LISTING,
         has_fallback: false,
         probes: private_stores::to_probe(state, route, request.target),
         replace_limit: route

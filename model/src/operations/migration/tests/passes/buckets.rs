@@ -106,7 +106,7 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
         run.world.storages.get_mut("st").unwrap().spec.capacity_bytes = capacity_bytes;
         run.answer_scan("False");
         let known = run.known();
-        (known.root, known.observed_generation, known.files) = (None, 0, crate::transfer::LARGE_LISTING);
+        (known.root, known.observed_generation, known.files) = (None, 0, crate::transfer::FIRST_PAGE);
         known.conditions[0].reason = scanned::READING_METADATA.into();
         known.conditions[0].observed_generation = 1;
         run.step(None);
