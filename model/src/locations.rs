@@ -8,7 +8,7 @@
 //! the cases in which neither is possible.
 //!
 //! Invariants: an object that a user has created is never changed; no option is stored that an agent has not just
-//! used; the plan does not depend on whether the command is a dry run.
+//! used, so only a [`repeat`] is not tried; the plan does not depend on whether the command is a dry run.
 
 pub mod access;
 mod conflicts;
@@ -19,6 +19,7 @@ mod other_work;
 mod paths;
 mod planning;
 pub mod probed;
+mod repeat;
 pub mod rule;
 mod source;
 mod stored;
@@ -33,6 +34,7 @@ pub use self::paths::first_name;
 pub use self::planning::{
     complete_end, hand_over, needs_probe, operation, plan, rename_file, running_twin, storage_references,
 };
+pub use self::repeat::{is_repeat, may_be_repeat};
 pub(crate) use self::source::has_given_patterns;
 pub use self::source::{asked_filter, new_dataset};
 pub use self::target::new_storage;

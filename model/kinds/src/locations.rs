@@ -26,6 +26,9 @@ pub const CONTINUES: &str = "fluvial.io/continues";
 /// fleet.
 pub const UMASK: &str = "fluvial.io/umask";
 
+/// The annotation of a sync that repeats an earlier one, and whose servers have therefore not been tried.
+pub const UNTRIED: &str = "fluvial.io/untried";
+
 /// The label that names the owner of a Secret with options: `dataset.NAME` or `storage.NAME`.
 pub const OPTIONS_OF: &str = "fluvial.io/options-of";
 

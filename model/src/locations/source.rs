@@ -122,7 +122,7 @@ pub(super) fn is_exclusive(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 }
 
 /// The datasets with this source. Those that have copies at the command's targets come first.
-fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&'a Dataset, Stored<'a>)> {
+pub(super) fn candidates<'a>(inputs: &Inputs<'a>, location: &Location) -> Vec<(&'a Dataset, Stored<'a>)> {
     let is_current = |dataset: &&Dataset| {
         dataset.metadata.deletion_timestamp.is_none()
             && dataset.status.as_ref().is_none_or(|status| status.rollback.is_none())

@@ -16,6 +16,11 @@ pub enum Inspection {
         writes: bool,
         deletes: bool,
     },
+    /// Answered with a `Probed` that has only its settings, which takes no request to the store.
+    Settings {
+        end: Box<Endpoint>,
+        is_target: bool,
+    },
     /// Answered with a [`ListPage`].
     List {
         source: Box<Endpoint>,

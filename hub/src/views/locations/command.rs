@@ -5,7 +5,7 @@ use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{Cluster, ClusterState, DataMigrate, Dataset, MigrateMode, Storage};
 use fluvial_model::locations::access::{self, End, Side};
 use fluvial_model::locations::probed::{Checks, Probed};
-use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest};
+use fluvial_model::locations::{self, Argument, Inputs, Known, Location, LocationRequest, UNTRIED};
 use fluvial_model::meta::{ObjectMeta, TRUSTED};
 use fluvial_model::resource::Resource as _;
 use fluvial_model::tenancy::lending;
@@ -35,6 +35,13 @@ pub(super) struct Command {
     pub warnings: Vec<String>,
     is_own_fleet: bool,
     may_register_storages: bool,
+}
+
+/// How much an agent finds out about a location on a server. A folder is always probed, since that costs nothing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Settings,
+    Probe,
 }
 
 fn operation(request: &LocationRequest) -> Result<Option<DataMigrate>, ApiError> {
@@ -97,21 +104,45 @@ impl Command {
         let [sources, targets] = names;
         let mut command =
             Self { request, caller, operation, sources, targets, warnings, is_own_fleet, may_register_storages };
+        if locations::may_be_repeat(&command.inputs(&known), &ends) {
+            let named = [command.sources.clone(), command.targets.clone()];
+            Box::pin(command.locate_all(state, api, &known, ends.clone(), Depth::Settings)).await?;
+            if locations::is_repeat(&command.inputs(&known)) {
+                if let Some(operation) = &mut command.operation {
+                    operation.metadata.annotations.insert(UNTRIED.to_owned(), "true".to_owned());
+                }
+                return Ok(command);
+            }
+            [command.sources, command.targets] = named;
+        }
+        Box::pin(command.locate_all(state, api, &known, ends, Depth::Probe)).await?;
+        Ok(command)
+    }
+
+    /// Adds the ends to the sources and targets. The source comes first, because a single file changes what a target means.
+    async fn locate_all(
+        &mut self,
+        state: &ViewsState,
+        api: &Api,
+        known: &Known,
+        ends: Vec<End>,
+        depth: Depth,
+    ) -> Result<(), ApiError> {
         for mut end in ends {
-            if command.only_reads() {
+            if self.only_reads() {
                 end.side = Side::Source;
             }
-            locations::complete_end(&mut end, command.sources.first().and_then(Argument::location), &known);
-            let mut location = Box::new(Box::pin(command.locate(state, api, &known, end.clone())).await?);
-            if let [Argument::Location(source)] = &mut command.sources[..]
-                && let Some(uri) = locations::rename_file(&command.request, source, &location, &known)
+            locations::complete_end(&mut end, self.sources.first().and_then(Argument::location), known);
+            let mut location = Box::new(Box::pin(self.locate(state, api, known, end.clone(), depth)).await?);
+            if let [Argument::Location(source)] = &mut self.sources[..]
+                && let Some(uri) = locations::rename_file(&self.request, source, &location, known)
             {
-                *location = Box::pin(command.locate(state, api, &known, End { uri, ..end })).await?;
+                *location = Box::pin(self.locate(state, api, known, End { uri, ..end }, depth)).await?;
             }
-            let arguments = if location.end.side == Side::Source { &mut command.sources } else { &mut command.targets };
+            let arguments = if location.end.side == Side::Source { &mut self.sources } else { &mut self.targets };
             arguments.push(Argument::Location(location));
         }
-        Ok(command)
+        Ok(())
     }
 
     pub(super) fn inputs<'a>(&'a self, known: &'a Known) -> Inputs<'a> {
@@ -146,7 +177,14 @@ impl Command {
     }
 
     /// Finds a cluster whose agent can use a location. If none can, the result has the first one's problem.
-    async fn locate(&self, state: &ViewsState, api: &Api, known: &Known, end: End) -> Result<Location, ApiError> {
+    async fn locate(
+        &self,
+        state: &ViewsState,
+        api: &Api,
+        known: &Known,
+        end: End,
+        depth: Depth,
+    ) -> Result<Location, ApiError> {
         let checks = Checks {
             writes: end.side == Side::Target && !self.request.dry_run,
             deletes: self.operation.as_ref().is_none_or(|operation| !operation.spec.no_delete),
@@ -158,6 +196,9 @@ impl Command {
                 return Ok(location);
             }
             location.probed = match self.admit(api, &location).await {
+                Ok(()) if depth == Depth::Settings && !end.uri.is_folder() => {
+                    Box::pin(probe::settings(state, &location.cluster, &self.caller, &end)).await?
+                }
                 Ok(()) => Box::pin(probe::probe(state, &location.cluster, &self.caller, &end, checks)).await?,
                 Err(error) if error.code() == StatusCode::FORBIDDEN => {
                     Probed { problem: Some(forbidden(&end, &error)), ..Probed::default() }

@@ -71,6 +71,13 @@ async fn as_storage(state: &ViewsState, cluster: &str, asker: &ObjectMeta, end: 
     Ok(prepared)
 }
 
+async fn prepare_for(state: &ViewsState, cluster: &str, asker: &ObjectMeta, end: &End) -> Result<Prepared, ApiError> {
+    match end.side {
+        Side::Source => Box::pin(as_source(state, cluster, asker, end)).await,
+        Side::Target => as_storage(state, cluster, asker, end).await,
+    }
+}
+
 pub(super) async fn probe(
     state: &ViewsState,
     cluster: &str,
@@ -78,15 +85,30 @@ pub(super) async fn probe(
     end: &End,
     Checks { writes, deletes }: Checks,
 ) -> Result<Probed, ApiError> {
-    let probed = if matches!(end.side, Side::Source) {
-        let Prepared { endpoint, secrets } = Box::pin(as_source(state, cluster, asker, end)).await?;
-        inspect(state, cluster, Inspection::ProbeSource(endpoint), secrets).await
-    } else {
-        let Prepared { endpoint, secrets } = as_storage(state, cluster, asker, end).await?;
-        inspect(state, cluster, Inspection::ProbeTarget { target: endpoint, writes, deletes }, secrets).await
+    let Prepared { endpoint, secrets } = prepare_for(state, cluster, asker, end).await?;
+    let inspection = match end.side {
+        Side::Source => Inspection::ProbeSource(endpoint),
+        Side::Target => Inspection::ProbeTarget { target: endpoint, writes, deletes },
     };
-    match probed {
+    match inspect(state, cluster, inspection, secrets).await {
         Err(InspectError::TooOld { .. }) => Ok(Probed { may_use_parent: true, ..Probed::default() }),
+        probed => Ok(probed?),
+    }
+}
+
+/// Asks only which server the agent's configuration selects for an end. An agent that cannot tell gives a problem.
+pub(super) async fn settings(
+    state: &ViewsState,
+    cluster: &str,
+    asker: &ObjectMeta,
+    end: &End,
+) -> Result<Probed, ApiError> {
+    let Prepared { endpoint, secrets } = prepare_for(state, cluster, asker, end).await?;
+    let inspection = Inspection::Settings { end: endpoint, is_target: end.side == Side::Target };
+    match inspect(state, cluster, inspection, secrets).await {
+        Err(error @ InspectError::TooOld { .. }) => {
+            Ok(Probed { problem: Some(error.to_string()), ..Probed::default() })
+        }
         probed => Ok(probed?),
     }
 }

@@ -121,6 +121,9 @@ impl Inspections {
             Inspection::ProbeTarget { target, writes, deletes } => {
                 json!(Box::pin(locations.probe(*target, Some(Checks { writes, deletes }), secrets)).await)
             }
+            Inspection::Settings { end, is_target } => {
+                json!(Box::pin(locations.settings(*end, is_target, secrets)).await)
+            }
             Inspection::List { source, request } => json!(Box::pin(locations.list(*source, request, secrets)).await?),
             Inspection::Compare { source, target } => {
                 json!(Box::pin(locations.compare(*source, *target, secrets)).await?)

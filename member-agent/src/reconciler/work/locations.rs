@@ -57,19 +57,31 @@ impl Locations {
         Probed { problem, ..probed }
     }
 
+    /// Finds out only what the cloud's own configuration adds to an end.
+    pub(super) async fn settings(&self, end: Endpoint, is_target: bool, secrets: Secrets) -> Probed {
+        let settings = async { Ok::<_, WorkError>(self.admitted(&end, is_target, secrets).await?.settings().await?) };
+        match settings.await {
+            Ok(settings) => Probed { settings, ..Probed::default() },
+            Err(error) => Probed { problem: Some(into_problem(error).message), ..Probed::default() },
+        }
+    }
+
+    async fn admitted(&self, end: &Endpoint, is_target: bool, mut secrets: Secrets) -> Result<Location, WorkError> {
+        if !is_target {
+            return self.readable(end, secrets).await;
+        }
+        self.requests.admit_target(DatasetKey::default(), end, &mut secrets).await?;
+        Ok(locate::location(end, &secrets, self.requests.transfer())?)
+    }
+
     async fn examine(
         &self,
         end: &Endpoint,
         checks: Option<Checks>,
-        mut secrets: Secrets,
+        secrets: Secrets,
         probed: &mut Probed,
     ) -> Result<(), WorkError> {
-        let mut location = if checks.is_some() {
-            self.requests.admit_target(DatasetKey::default(), end, &mut secrets).await?;
-            locate::location(end, &secrets, self.requests.transfer())?
-        } else {
-            self.readable(end, secrets).await?
-        };
+        let mut location = self.admitted(end, checks.is_some(), secrets).await?;
         probed.settings = location.settings().await?;
         location.options.extend(probed.settings.clone());
         let Some(checks) = checks else {

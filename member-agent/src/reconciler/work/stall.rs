@@ -2,7 +2,8 @@
 //! and later runs would queue behind it.
 //!
 //! Slowness alone ends nothing: attempts must fail, or a server must not answer. A pause or a restart begins a new task,
-//! and so starts the time again.
+//! and so starts the time again. A sync whose servers nobody has tried ends at their first failure, as its command would
+//! have after trying them.
 
 use std::time::Duration;
 
@@ -58,12 +59,23 @@ impl<'a> Stall<'a> {
         has_advanced
     }
 
+    /// Whether nothing has shown yet that the servers of a sync work.
+    fn is_first_try(&self, sync: &MigrateWork) -> bool {
+        let location = sync.pass.as_ref().and_then(|pass| pass.location.as_ref());
+        location.is_some_and(|location| location.is_untried) && self.most_done == (0, 0)
+    }
+
     /// Records a failed attempt, and makes its problem final if the time is up.
     pub(super) fn judge(&mut self, work: Option<&Work>, problem: &mut Problem) {
-        if !problem.retrying || !matches!(work, Some(Work::Migrate(sync)) if sync.gives_up()) {
+        let Some(Work::Migrate(sync)) = work else { return };
+        if !problem.retrying || !sync.gives_up() {
             return;
         }
         self.note_progress();
+        if self.is_first_try(sync) && matches!(problem.reason, Reason::Unreachable | Reason::AccessDenied) {
+            problem.retrying = false;
+            return;
+        }
         self.failing_since.get_or_insert_with(Timestamp::now);
         if is_overdue(self.failing_since) || is_overdue(self.silent_since) {
             problem.retrying = false;
@@ -87,7 +99,7 @@ impl<'a> Stall<'a> {
             let outage = if self.note_progress() { None } else { self.probe(sync, &assignment.secrets).await };
             self.silent_since = outage.as_ref().and(self.silent_since.or(Some(asked)));
             if let Some(error) = outage
-                && is_overdue(self.silent_since)
+                && (is_overdue(self.silent_since) || self.is_first_try(sync))
             {
                 return (Some(assignment.work), error.into());
             }

@@ -1,7 +1,7 @@
 //! ③ What sets a sync between locations apart from a sync of named objects.
 
 use fluvial_base::modes;
-use fluvial_kinds::locations::{CONTINUES, REGISTERED, UMASK, is_registered};
+use fluvial_kinds::locations::{CONTINUES, REGISTERED, UMASK, UNTRIED, is_registered};
 
 use super::context::{Next, State};
 use crate::claim::LocationRights;
@@ -23,7 +23,7 @@ pub(super) fn applies(operation: &DataMigrate) -> bool {
 /// Makes the part of a sync between locations such a sync too, and passes on what its command has asked for.
 pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
-    for key in [CONTINUES, UMASK, NAMES_CHANGES] {
+    for key in [CONTINUES, UMASK, UNTRIED, NAMES_CHANGES] {
         part.annotations.extend(whole.annotations.get(key).map(|value| (key.to_owned(), value.clone())));
     }
 }
@@ -37,6 +37,7 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
     (applies(operation) || is_for_rule).then(|| LocationPass {
         filters: route::mount_endpoints(dataset).into_iter().map(|source| (source.path, source.filter)).collect(),
         gives_up: !operation.follows() && !is_for_rule,
+        is_untried: operation.metadata.annotations.contains_key(UNTRIED),
         // The hub has set `skip_unsupported` there, so no user has agreed to do without unreadable files.
         needs_readable: is_registered(&dataset.metadata),
         umask: operation.metadata.annotations.get(UMASK).and_then(|text| modes::parse_umask(text)),

@@ -241,6 +241,9 @@ pub struct LocationPass {
     pub filters: Vec<(String, SourceFilter)>,
     /// The pass fails once a fault has kept it from making progress for [`Self::PATIENCE`].
     pub gives_up: bool,
+    /// Nobody has tried its servers. It gives up at once if they fail before it has made any progress.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_untried: bool,
     /// Files that the agent may not read fail the pass, even with the option `skip_unsupported`.
     pub needs_readable: bool,
     /// The umask for new entries whose source states no mode, in place of the agent's.

@@ -1,0 +1,57 @@
+//! Recognises a sync that repeats an earlier one. It stores nothing new, so its servers need not be tried first. That saves
+//! several round trips, which is most of the time of a sync with nothing to do.
+
+use super::access::{End, Side};
+use super::context::{Argument, Inputs, Location, is_changeable};
+use super::source;
+use super::stored::{Stored, mirror_at};
+use crate::kinds::{Dataset, HomeState, MigrateMode};
+
+/// Whether it is worthwhile to find out the settings of these ends for [`is_repeat`].
+#[must_use]
+pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
+    // These options are given once, or depend on whether the source is one file. Work that goes on is started once too.
+    let is_plain_sync = inputs.sync.is_some_and(|spec| {
+        let goes_on = spec.follow.is_some() || !spec.common.schedule.is_empty();
+        spec.mode == MigrateMode::Sync && !goes_on && !spec.take_over && !spec.delete_foreign
+    });
+    let homes = || inputs.known.datasets.values().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
+    let is_known = |end: &End| end.side == Side::Source || homes().any(|home| home.uri == end.uri.to_string());
+    is_plain_sync
+        && !inputs.request.dry_run
+        && inputs.request.rule.is_none()
+        && ends.iter().any(|end| !end.uri.is_folder())
+        && ends.iter().all(is_known)
+}
+
+/// Whether a dataset has exactly the source of a sync, and an intact copy at each of its targets, with the same options and
+/// keys. Only the folders among the locations have been probed.
+#[must_use]
+pub fn is_repeat(inputs: &Inputs<'_>) -> bool {
+    let mut locations = inputs.sources.iter().chain(inputs.targets).filter_map(Argument::location);
+    let are_usable = locations.all(|location| location.probed.problem.is_none() && !location.probed.is_file);
+    let Some(dataset) = unchanged_dataset(inputs).filter(|_| are_usable) else { return false };
+    // Only a probe tells a single file from a directory with one file.
+    dataset.status.as_ref().is_some_and(|status| status.files > 1 && status.is_scanned())
+        && inputs.target_locations().all(|target| has_unchanged_copy(inputs, dataset, target))
+}
+
+fn unchanged_dataset<'a>(inputs: &Inputs<'a>) -> Option<&'a Dataset> {
+    match inputs.sources {
+        [Argument::Name(name)] => inputs.known.datasets.get(name),
+        [Argument::Location(location)] => {
+            let (dataset, stored) = source::candidates(inputs, location).into_iter().next()?;
+            let is_same = is_changeable(dataset) && source::difference(inputs, dataset, &stored, location).is_empty();
+            is_same.then_some(dataset)
+        }
+        _ => None,
+    }
+}
+
+fn has_unchanged_copy(inputs: &Inputs<'_>, dataset: &Dataset, target: &Location) -> bool {
+    let copy =
+        mirror_at(inputs, dataset, target).filter(|home| home.state == HomeState::Ready && home.outage.is_none());
+    let storage = copy.and_then(|home| inputs.known.storages.get(&home.storage));
+    let stored = storage.and_then(|storage| Stored::storage(inputs, storage));
+    stored.is_some_and(|stored| stored.difference(&target.end).is_empty())
+}
