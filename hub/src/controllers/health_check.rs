@@ -1,5 +1,5 @@
 //! ⑧ Detects the outages of Storages and copies that have gone missing. Every few seconds, the leader asks an agent to
-//! check each Storage and the next batch of its copies.
+//! check each Storage that something depends on, and the next batch of its copies.
 //!
 //! Invariants: a health check that finds nothing new writes nothing to the store; a single failed check does not start
 //! an outage; a failure to reach the agent does not count as a failure of the Storage.
@@ -24,6 +24,7 @@ use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -44,6 +45,9 @@ const SERVER_PACE: Pace = Pace { pause: Duration::from_secs(10), copies: 4 };
 const OUTAGE_PAUSE: Duration = Duration::from_secs(3);
 /// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// Finding that nothing depends on a Storage reads the rows of all its copies. The answer holds for this many times as long
+/// as that took.
+const IDLE_PAUSE_FACTOR: u32 = 100;
 /// The number of entries in [`HealthCheck::files`] above which the map is cleared.
 pub(super) const MAX_FILES: usize = 4096;
 /// How many unchanged copies get a new `seenTime` in one check. Each costs a write to the store.
@@ -70,6 +74,8 @@ pub(super) struct HealthCheck {
     files: HashMap<String, String>,
     /// The URIs of the conflicting copies whose descriptions [`catch_up`] has already read.
     inventoried: BTreeSet<String>,
+    /// Nothing depended on the Storage, and that is not looked up again before this time.
+    idle_until: Option<Instant>,
 }
 
 /// A row of the table `homes`.
@@ -161,6 +167,9 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
                 .await;
         }
     };
+    if is_idle(state, storage, check).await? {
+        return Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await;
+    }
     let batch =
         if check.found_change || storage.outage().is_some() { FOLDER_PACE.copies } else { pace(storage).copies };
     let rows = next_copies(state, storage, check, batch).await?;
@@ -215,6 +224,35 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await
 }
 
+/// Whether nothing would act on an outage of the Storage, or on the loss of a copy in it, so that checking it would only
+/// cost requests. A Storage that may have a fault is checked until that has ended.
+async fn is_idle(state: &ViewsState, storage: &Storage, check: &mut HealthCheck) -> Result<bool, ApiError> {
+    let may_have_fault = check.found_change || check.failing_since.is_some() || storage.outage().is_some();
+    if may_have_fault || storage.spec.check_every.is_some() {
+        return Ok(false);
+    }
+    let asked = Instant::now();
+    if check.idle_until.is_some_and(|until| asked < until) {
+        return Ok(true);
+    }
+    let sql = format!(
+        "select 1 as found from homes where storage = {} and (state = 'Missing' or kept_bytes > 0 \
+         or exists (select 1 from datasets where namespace = homes.namespace and name = homes.dataset \
+                    and (wanted_copies is not null or at_risk = 1)) \
+         or exists (select 1 from cache_locations where namespace = homes.namespace and dataset = homes.dataset) \
+         or (namespace, dataset) in (select namespace, dataset from mounts union select namespace, dataset \
+                                     from operations where finished_at is null and recurring = 0)) limit 1",
+        quoted(&storage.metadata.name)
+    );
+    let is_idle = query::<IgnoredAny>(state, &sql).await?.is_empty();
+    check.idle_until = is_idle.then(|| asked + asked.elapsed() * IDLE_PAUSE_FACTOR);
+    Ok(is_idle)
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
 /// The path of a copy below its Storage.
 pub(super) fn path_in(storage: &Storage, uri: &str) -> Option<String> {
     let base = Uri::parse(&storage.spec.uri).ok()?;
@@ -252,13 +290,12 @@ async fn next_copies(
     check: &mut HealthCheck,
     limit: usize,
 ) -> Result<Vec<Row>, ApiError> {
-    let quoted = |text: &String| format!("'{}'", text.replace('\'', "''"));
     loop {
         let sql = format!(
             "select namespace, dataset, uri, state, seen_at from homes where storage = {} and (namespace, dataset, uri) > ({}) \
              and bytes > 0 and state in ('Ready', 'Missing', 'Unreachable') order by namespace, dataset, uri limit {limit}",
             quoted(&storage.metadata.name),
-            check.cursor.each_ref().map(quoted).join(", "),
+            check.cursor.each_ref().map(|text| quoted(text)).join(", "),
         );
         let rows: Vec<Row> = query(state, &sql).await?;
         let next = match rows.last() {

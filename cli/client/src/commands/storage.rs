@@ -72,7 +72,7 @@ pub struct Create {
     /// The price of keeping a GB for a month.
     #[arg(long)]
     price_per_gb_month: Option<f64>,
-    /// The pause between two checks that it answers and has its copies; each costs a few requests. Default: 10s, or 5s for a folder.
+    /// The pause between two checks that it answers and has its copies; each costs a few requests. Default: 10s, or 5s for a folder, and only while a rule, a follower or a reader depends on it.
     #[arg(long, value_name = "DURATION")]
     check_every: Option<String>,
     /// Do not check the location and the credentials.
