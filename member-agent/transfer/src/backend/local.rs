@@ -20,6 +20,7 @@ use std::fs::{File as FsFile, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::backends::{self, Capabilities};
@@ -58,7 +59,8 @@ pub(crate) fn file_of_upload(path: &RelativePath, upload: &str) -> RelativePath 
 
 /// A directory, as a source or as the target of a copy.
 pub struct LocalBackend {
-    inner: Inner,
+    /// Shared with the blocking calls in progress.
+    inner: Arc<Inner>,
 }
 
 impl LocalBackend {
@@ -66,7 +68,7 @@ impl LocalBackend {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
         Self {
-            inner: Inner {
+            inner: Arc::new(Inner {
                 name: root.display().to_string(),
                 root,
                 visible: None,
@@ -75,16 +77,21 @@ impl LocalBackend {
                 skips_unsupported: false,
                 skipped: SkipLog::default(),
                 view: View::default(),
-            },
+            }),
         }
+    }
+
+    /// The settings, for changing them before the backend is used.
+    fn settings(&mut self) -> &mut Inner {
+        Arc::make_mut(&mut self.inner)
     }
 
     /// The directory of a `file` location, with its options and selection.
     pub(crate) fn open(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::new(location.directory(rest)?).skipping(location.flag("skip_unsupported")?);
-        backend.inner.file_name = location.file_name()?;
+        backend.settings().file_name = location.file_name()?;
         let boundary = || location.selection.link_boundary.clone().unwrap_or_else(|| "/".into());
-        backend.inner.view = View {
+        backend.settings().view = View {
             selector: Selector::of(location)?,
             follows_links_within: location.selection.filter.follow_links.then(boundary),
             reports_unreadable: true,
@@ -101,7 +108,7 @@ impl LocalBackend {
     /// Keeps the [`protected`] paths from being read or written.
     #[must_use]
     pub fn protecting(mut self) -> Self {
-        let Inner { root, view, .. } = &mut self.inner;
+        let Inner { root, view, .. } = self.settings();
         let all = Protected::against(&view.folder_access);
         let inside = all.inside(root);
         let behind_links = if view.follows_links_within.is_some() { all.paths().to_vec() } else { Vec::new() };
@@ -113,14 +120,14 @@ impl LocalBackend {
     /// Sets whether modes show the owning group's real rights instead of an ACL's mask. Copies do not use this, because
     /// their files may inherit ACLs and must still show the modes that were set.
     pub(crate) fn with_acls(mut self, reads: bool) -> Self {
-        self.inner.view.reads_acls = reads;
+        self.settings().view.reads_acls = reads;
         self
     }
 
     /// Whether listings leave out what a dataset cannot hold instead of failing.
     #[must_use]
     pub fn skipping(mut self, skip: bool) -> Self {
-        self.inner.skips_unsupported = skip;
+        self.settings().skips_unsupported = skip;
         self
     }
 
@@ -144,7 +151,8 @@ impl LocalBackend {
         let root = visible.with_file_name(partial);
         let calls = Calls::of(&name, context);
         let view = View { keeps_links: true, ..View::default() };
-        Ok(Self { inner: Inner { name, visible: Some(visible), calls, view, ..Self::new(root).inner } })
+        let plain = Arc::unwrap_or_clone(Self::new(root).inner);
+        Ok(Self { inner: Arc::new(Inner { name, visible: Some(visible), calls, view, ..plain }) })
     }
 
     /// Opens a regular file for reading, and describes what was opened.

@@ -335,10 +335,14 @@ impl Journal {
                         .push(transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?);
                 }
             }
+            let mut has_losses = transaction.prepare_cached("SELECT 1 FROM losses WHERE job = ?1")?.exists([job])?;
             let mut work = Changes::default();
             for done in done {
                 if let Done::Handled(file, outcome) = done {
-                    outcomes::store_loss(&transaction, job, &file.path, outcome)?;
+                    has_losses |= outcome.loss.is_some();
+                    if has_losses {
+                        outcomes::store_loss(&transaction, job, &file.path, outcome)?;
+                    }
                     work.add_work(&outcome.work);
                 }
                 match done {

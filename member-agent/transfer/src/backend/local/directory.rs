@@ -8,12 +8,12 @@ use std::fs::{self, File as FsFile, Metadata, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use fluvial_base::manifest::{File, RelativePath};
 use nix::errno::Errno;
-use nix::fcntl::{AtFlags, OFlag, open, openat, renameat};
+use nix::fcntl::{AtFlags, OFlag, RenameFlags, open, openat, renameat, renameat2};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{UnlinkatFlags, geteuid, linkat, symlinkat, unlinkat};
 
@@ -26,6 +26,9 @@ use crate::backend::types::{Tag, Written, written_mode};
 /// The lock holds no data. It is a static because any two backends in the process may reach the same directory, whichever
 /// agent or context they belong to.
 static MODES: Mutex<()> = Mutex::new(());
+
+/// An open directory is looked up again after this many files, since it may have been moved.
+const FILES_PER_LOOKUP: u32 = 32;
 
 /// An open directory of a tree.
 pub(super) struct Directory(FsFile);
@@ -139,12 +142,41 @@ impl Directory {
     /// Moves the entry `old` of the directory `from` into this directory as `new`. If that replaces a file, the moved
     /// entry is synced first: through `file`, or for a link through its directory.
     pub(super) fn move_in(&self, from: &Self, old: &str, new: &str, file: Option<&FsFile>) -> io::Result<()> {
+        // Most names are new. Any failure, also of a file system that lacks the flag, leads to the general way.
+        if renameat2(&from.0, old, &self.0, new, RenameFlags::RENAME_NOREPLACE).is_ok() {
+            return Ok(());
+        }
         match self.metadata(new)? {
             Some(found) if found.is_dir() => self.remove(new)?,
             Some(_) => file.unwrap_or(&from.0).sync_all()?,
             None => {}
         }
         changing(&[from, self], || renameat(&from.0, old, &self.0, new))
+    }
+}
+
+/// The directory into which a thread has written last.
+#[derive(Default)]
+pub(super) struct OpenDirectory {
+    /// The root of its tree, its path there, and the directory itself.
+    last: Option<(PathBuf, RelativePath, Directory)>,
+    uses: u32,
+}
+
+impl OpenDirectory {
+    /// Opens or makes the directory that holds `path` in the tree at `root`, and returns the name in it.
+    pub(super) fn holding<'a>(&mut self, root: &Path, path: &'a RelativePath) -> io::Result<(&Directory, &'a str)> {
+        let (parent, name) = path.parent().zip(path.name()).ok_or(ErrorKind::InvalidInput)?;
+        self.uses += 1;
+        let open = match self.last.take() {
+            Some(last) if last.0.as_os_str() == root && last.1 == parent && self.uses < FILES_PER_LOOKUP => last,
+            _ => {
+                self.uses = 0;
+                let directory = Directory::open(root, &parent, true)?;
+                (root.to_owned(), parent, directory)
+            }
+        };
+        Ok((&self.last.insert(open).2, name))
     }
 }
 

@@ -22,10 +22,10 @@ use fluvial_macros::dyn_async;
 use nix::fcntl::OFlag;
 use tokio::sync::mpsc;
 
-use super::directory::{Directory, if_inside};
+use super::directory::{Directory, OpenDirectory, if_inside};
 use super::files::{is_temporary, tag_of, temporary_name};
-use super::threads::has_own_thread;
-use super::writers::{OpenDirectory, Writers};
+use super::threads::{has_own_thread, with_directory_of_series};
+use super::writers::Writers;
 use super::{LocalBackend, write};
 use crate::TransferError;
 use crate::access::context::TransferContext;
@@ -49,11 +49,11 @@ pub(crate) struct InPlace {
 impl InPlace {
     pub(crate) fn new(root: PathBuf, access: FolderAccess, context: &TransferContext) -> Self {
         let mut tree = LocalBackend::new(root).skipping(true);
-        tree.inner.view.folder_access = access;
-        tree.inner.view.keeps_links = true;
-        tree = tree.protecting();
-        tree.inner.calls = Calls::of(&tree.inner.name, context);
-        Self { tree, temporaries: Temporaries::default(), writers: Writers::default() }
+        let settings = tree.settings();
+        settings.view.folder_access = access;
+        settings.view.keeps_links = true;
+        settings.calls = Calls::of(&settings.name, context);
+        Self { tree: tree.protecting(), temporaries: Temporaries::default(), writers: Writers::default() }
     }
 
     /// Runs a blocking call with the root and `path`.
@@ -291,7 +291,7 @@ impl StorageBackend for InPlace {
         let file = *file;
         if has_own_thread() {
             let write = move |root: &Path, path: &RelativePath| {
-                write_whole(&mut OpenDirectory::default(), root, path, &file, &data)
+                with_directory_of_series(|open| write_whole(open, root, path, &file, &data))
             };
             return self.run("write", path, write).await.map(Written::checked);
         }

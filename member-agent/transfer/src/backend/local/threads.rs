@@ -1,24 +1,34 @@
 //! Runs blocking calls outside the runtime's worker threads: either each call on any blocking thread, or a series of
 //! calls on the same one.
 
+use std::cell::RefCell;
+
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use super::directory::OpenDirectory;
 use crate::TransferError;
 use crate::backend::calls::joined;
 
 const CANCELLED: TransferError = TransferError::Cancelled { op: "run a blocking call" };
 
 tokio::task_local! {
-    /// Set within [`on_one_thread`], and cancelled when its caller is dropped.
-    static SERIES: CancellationToken;
+    /// Set within [`on_one_thread`].
+    static SERIES: Series;
+}
+
+/// What the calls of one series share.
+struct Series {
+    /// Cancelled when the caller of [`on_one_thread`] is dropped.
+    dropped: CancellationToken,
+    directory: RefCell<OpenDirectory>,
 }
 
 /// Runs a call on a blocking thread; when the runtime shuts down it counts as cancelled.
 pub(crate) async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
 ) -> Result<T, TransferError> {
-    match SERIES.try_with(CancellationToken::is_cancelled) {
+    match SERIES.try_with(|series| series.dropped.is_cancelled()) {
         Ok(false) => call(),
         Ok(true) => Err(CANCELLED),
         Err(_) => joined(fluvial_runtime::spawn_blocking(call)).await.unwrap_or(Err(CANCELLED)),
@@ -30,6 +40,11 @@ pub(super) fn has_own_thread() -> bool {
     SERIES.try_with(|_| ()).is_ok()
 }
 
+/// Calls `write` with the directory that the series keeps open. The caller must be within [`on_one_thread`].
+pub(super) fn with_directory_of_series<T>(write: impl FnOnce(&mut OpenDirectory) -> T) -> T {
+    SERIES.with(|series| write(&mut series.directory.borrow_mut()))
+}
+
 /// Runs `series` on one blocking thread, which also executes the [`blocking`] calls that `series` makes. No further
 /// call begins once this future is dropped.
 pub(crate) async fn on_one_thread<T: Send + 'static>(
@@ -37,7 +52,8 @@ pub(crate) async fn on_one_thread<T: Send + 'static>(
 ) -> Result<T, TransferError> {
     let (runtime, dropped) = (Handle::current(), CancellationToken::new());
     let _guard = dropped.clone().drop_guard();
-    let series = Box::pin(SERIES.scope(dropped.clone(), dropped.run_until_cancelled_owned(series)));
+    let shared = Series { dropped: dropped.clone(), directory: RefCell::default() };
+    let series = Box::pin(SERIES.scope(shared, dropped.run_until_cancelled_owned(series)));
     blocking(move || runtime.block_on(series).unwrap_or(Err(CANCELLED))).await
 }
 

@@ -5,48 +5,19 @@
 //! NFS, gets more threads.
 
 use std::collections::VecDeque;
-use std::io;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use fluvial_base::manifest::RelativePath;
 use tokio::sync::oneshot;
 
-use super::directory::Directory;
+use super::directory::OpenDirectory;
 
 const FEWEST_THREADS: usize = 2;
 const MOST_THREADS: usize = 64;
 /// Threads are added until, together, they finish one file in this time.
 const PACE: Duration = Duration::from_micros(250);
-/// A directory is looked up again after this many files, since it may have been moved.
-const FILES_PER_LOOKUP: u32 = 32;
 
 type Write = Box<dyn FnOnce(&mut OpenDirectory) + Send>;
-
-/// The directory into which a thread has written last.
-#[derive(Default)]
-pub(super) struct OpenDirectory {
-    last: Option<(RelativePath, Directory)>,
-    uses: u32,
-}
-
-impl OpenDirectory {
-    /// Opens or makes the directory that holds `path` in the tree at `root`, and returns the name in it.
-    pub(super) fn holding<'a>(&mut self, root: &Path, path: &'a RelativePath) -> io::Result<(&Directory, &'a str)> {
-        let (parent, name) = path.parent().zip(path.name()).ok_or(io::ErrorKind::InvalidInput)?;
-        self.uses += 1;
-        let open = match self.last.take() {
-            Some(last) if last.0 == parent && self.uses < FILES_PER_LOOKUP => last,
-            _ => {
-                self.uses = 0;
-                let directory = Directory::open(root, &parent, true)?;
-                (parent, directory)
-            }
-        };
-        Ok((&self.last.insert(open).1, name))
-    }
-}
 
 #[derive(Default)]
 struct State {
