@@ -4,28 +4,55 @@
 //! prefix, so a commit's cost does not depend on their number.
 //!
 //! Invariant: a watcher is marked before the revision is published, and woken afterwards. A watcher that reads the
-//! latest revision first, and then finds no mark beyond its cursor, has missed nothing up to that revision.
+//! latest revision first, and then finds no mark beyond its cursor, has missed nothing up to that revision. It also knows its
+//! mark before the last, so it need not look through the events of others between the two.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_base::store::{Event, Revision};
 use tokio::sync::Notify;
 
+/// The last two revisions with an event for a watcher. It has none between them.
+#[derive(Debug, Clone, Copy)]
+pub struct Marks {
+    earlier: Revision,
+    pub due: Revision,
+}
+
+impl Marks {
+    /// Says that any revision up to this one may have an event.
+    const fn up_to(revision: Revision) -> Self {
+        Self { earlier: revision, due: revision }
+    }
+
+    /// Moves a cursor over the revisions that have no event for the watcher. `published` must have been read before the marks.
+    pub fn skip(self, cursor: Revision, published: Revision) -> Revision {
+        if self.due <= cursor {
+            cursor.max(published)
+        } else if self.earlier <= cursor {
+            cursor.max(published.min(Revision(self.due.0 - 1)))
+        } else {
+            cursor
+        }
+    }
+}
+
 /// One watcher's wake-up state.
 #[derive(Debug)]
 pub struct Subscription {
     prefix: String,
-    /// The newest revision with an event for this watcher.
-    due: AtomicU64,
+    marks: Mutex<Marks>,
     wake: Notify,
 }
 
 impl Subscription {
-    /// The newest revision with an event under the prefix, as far as it was published.
-    pub fn due(&self) -> Revision {
-        Revision(self.due.load(Ordering::Acquire))
+    fn lock(&self) -> MutexGuard<'_, Marks> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn marks(&self) -> Marks {
+        *self.lock()
     }
 
     /// Waits until there may be new events for this watcher. Dropping the future loses no wake-up.
@@ -35,7 +62,12 @@ impl Subscription {
 
     /// Returns true if the watcher was not yet marked for this revision.
     fn raise(&self, revision: Revision) -> bool {
-        self.due.fetch_max(revision.0, Ordering::AcqRel) < revision.0
+        let mut marks = self.lock();
+        let is_new = marks.due < revision;
+        if is_new {
+            *marks = Marks { earlier: marks.due, due: revision };
+        }
+        is_new
     }
 }
 
@@ -59,8 +91,8 @@ impl Watchers {
 
     /// Registers a watcher. It starts as marked for `published`, since earlier commits could not mark it.
     pub fn enter(&self, prefix: &str, published: Revision) -> Arc<Subscription> {
-        let due = AtomicU64::new(published.0);
-        let subscription = Arc::new(Subscription { prefix: prefix.to_owned(), due, wake: Notify::new() });
+        let marks = Mutex::new(Marks::up_to(published));
+        let subscription = Arc::new(Subscription { prefix: prefix.to_owned(), marks, wake: Notify::new() });
         let mut table = self.table();
         if prefix.ends_with('/') {
             table.folders.entry(prefix.to_owned()).or_default().push(subscription.clone());
@@ -111,11 +143,15 @@ impl Watchers {
         marked
     }
 
-    /// Marks all watchers, for example after a snapshot is installed.
+    /// Marks all watchers for any revision up to this one, as after a snapshot is installed.
     pub fn mark_all(&self, revision: Revision) -> Vec<Arc<Subscription>> {
         let table = self.table();
-        let all = table.folders.values().flatten().chain(&table.others);
-        all.filter(|subscription| subscription.raise(revision)).cloned().collect()
+        let all: Vec<_> = table.folders.values().flatten().chain(&table.others).cloned().collect();
+        for subscription in &all {
+            let mut marks = subscription.lock();
+            *marks = Marks::up_to(revision.max(marks.due));
+        }
+        all
     }
 
     /// Wakes the marked watchers.
@@ -147,14 +183,28 @@ mod tests {
             ["/", "/a/b/", "/a/bc/", "/a/b", "/a/b/c/d/"].map(|prefix| watchers.enter(prefix, Revision(0)));
         let marked = watchers.mark(&[event("/a/b/c", 7), event("/a/b/d", 7)]);
         assert_eq!(marked.len(), 3, "each is woken once per revision");
-        assert_eq!([&all, &folder, &name].map(|subscription| subscription.due()), [Revision(7); 3]);
-        assert_eq!([&sibling, &longer].map(|subscription| subscription.due()), [Revision(0); 2]);
+        assert_eq!([&all, &folder, &name].map(|subscription| subscription.marks().due), [Revision(7); 3]);
+        assert_eq!([&sibling, &longer].map(|subscription| subscription.marks().due), [Revision(0); 2]);
         watchers.mark(&[event("/a/b/c", 5)]);
-        assert_eq!(folder.due(), Revision(7), "never back");
+        assert_eq!(folder.marks().due, Revision(7), "never back");
         for subscription in [all, folder, sibling, name, longer] {
             watchers.leave(&subscription);
         }
         assert_eq!(watchers.count(), 0);
+    }
+
+    #[test]
+    fn a_cursor_skips_only_revisions_that_are_published_and_known_to_have_no_event() {
+        let watchers = Watchers::default();
+        let subscription = watchers.enter("/a/", Revision(10));
+        let skipped = |cursor, published| subscription.marks().skip(Revision(cursor), Revision(published)).0;
+        assert_eq!([skipped(4, 10), skipped(10, 15)], [4, 15]);
+        watchers.mark(&[event("/b/x", 19), event("/a/x", 20)]);
+        assert_eq!([skipped(4, 20), skipped(10, 15), skipped(10, 20), skipped(20, 25)], [4, 15, 19, 25]);
+        watchers.mark(&[event("/a/x", 30)]);
+        assert_eq!([skipped(19, 30), skipped(20, 30)], [19, 29]);
+        watchers.mark_all(Revision(40));
+        assert_eq!(skipped(30, 40), 30, "a snapshot may hide any event");
     }
 
     #[test]
@@ -163,6 +213,6 @@ mod tests {
         let (one, other) = (watchers.enter("/a/", Revision(0)), watchers.enter("/a/", Revision(0)));
         watchers.leave(&one);
         assert_eq!(watchers.mark(&[event("/a/x", 1)]).len(), 1);
-        assert_eq!((one.due(), other.due()), (Revision(0), Revision(1)));
+        assert_eq!((one.marks().due, other.marks().due), (Revision(0), Revision(1)));
     }
 }

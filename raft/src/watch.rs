@@ -222,10 +222,9 @@ impl Shared {
         }
     }
 
-    /// Reads a batch of the events after `after` from the ring, with the revision up to which the batch is complete.
+    /// Reads a batch of the events after `after` and up to `last` from the ring, with the revision up to which the batch is complete.
     /// Returns `None` if the ring no longer holds those events.
-    fn recent(&self, after: Revision, prefix: &str) -> Option<(Vec<Arc<Event>>, Revision)> {
-        let newest = self.revision();
+    fn recent(&self, after: Revision, last: Revision, prefix: &str) -> Option<(Vec<Arc<Event>>, Revision)> {
         let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
         if after < ring.floor {
             return None;
@@ -233,12 +232,12 @@ impl Shared {
         let start = ring.events.partition_point(|event| event.revision <= after);
         let mut batch: Vec<Arc<Event>> = Vec::new();
         let mut bytes = 0;
-        for event in ring.events.range(start..).take_while(|event| event.revision <= newest) {
-            if let Some(last) = batch.last()
+        for event in ring.events.range(start..).take_while(|event| event.revision <= last) {
+            if let Some(previous) = batch.last()
                 && (batch.len() >= BATCH || bytes >= PAGE_BYTES)
-                && last.revision != event.revision
+                && previous.revision != event.revision
             {
-                let upto = last.revision;
+                let upto = previous.revision;
                 return Some((batch, upto));
             }
             if event.key.starts_with(prefix) {
@@ -246,7 +245,7 @@ impl Shared {
                 batch.push(Arc::clone(event));
             }
         }
-        Some((batch, newest))
+        Some((batch, last))
     }
 }
 
@@ -284,10 +283,10 @@ impl WatchSource for LocalWatch {
         loop {
             // Read the newest revision before this watcher's mark, or an event could be missed (see `wake`).
             let newest = self.shared.revision();
-            if self.mark.due() <= self.at {
-                self.at = self.at.max(newest);
-            } else if newest > self.at {
-                let (mut events, upto) = match self.shared.recent(self.at, &self.prefix) {
+            let marks = self.mark.marks();
+            self.at = marks.skip(self.at, newest);
+            if newest > self.at {
+                let (mut events, upto) = match self.shared.recent(self.at, marks.due.min(newest), &self.prefix) {
                     Some(recent) => recent,
                     None if known_bug!(WatchDropsOnLag) => (Vec::new(), newest),
                     None => {
@@ -320,13 +319,37 @@ impl WatchSource for LocalWatch {
 
     fn revision(&self) -> Revision {
         let newest = self.shared.revision();
-        if self.mark.due() <= self.at { self.at.max(newest) } else { self.at }
+        self.mark.marks().skip(self.at, newest)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_sleeping_watcher_does_not_read_the_history_of_others() {
+        // There is no catalog, so a watcher fails if it falls behind the ring.
+        let shared = Arc::new(Shared::new(Path::new("missing"), 0, Revision(0), 0, Arc::default()));
+        let mut watch = LocalWatch {
+            shared: shared.clone(),
+            at: Revision(0),
+            prefix: "/a/".to_owned(),
+            mark: shared.subscribe("/a/"),
+            failures: shared.health.failures(),
+        };
+        let mut revisions = (1..).map(Revision);
+        for others in [2 * RING_EVENTS, 4 * RING_EVENTS] {
+            for key in std::iter::repeat_n("/b/x", others).chain(["/a/x", "/b/x"]) {
+                let revision = revisions.next().unwrap();
+                let event = Arc::new(Event { revision, key: key.to_owned(), value: None, previous: None });
+                shared.publish(vec![event], revision, revision.0);
+            }
+            let events = watch.next().await.unwrap();
+            assert_eq!(Vec::from_iter(events.iter().map(|event| &event.key)), ["/a/x"]);
+            assert_eq!(watch.revision(), shared.revision());
+        }
+    }
 
     #[test]
     fn a_watcher_that_registers_during_a_commit_is_marked_for_it() {
@@ -341,7 +364,7 @@ mod tests {
                     let subscription = shared.subscribe("/a/");
                     std::thread::yield_now();
                     // The order in which `LocalWatch::next` reads them.
-                    let (newest, due) = (shared.revision(), subscription.due());
+                    let (newest, due) = (shared.revision(), subscription.marks().due);
                     assert!(due >= newest, "marked up to {due}, but {newest} is published");
                     shared.watchers.leave(&subscription);
                 }
