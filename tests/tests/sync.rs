@@ -3,6 +3,7 @@
 mod accounts;
 mod adoption;
 mod archived;
+mod counts;
 mod cutover;
 mod deletion;
 mod kept;

@@ -10,6 +10,7 @@ mod checksums;
 mod clouds;
 mod contract;
 mod copies;
+mod counts;
 mod credentials;
 mod directories;
 mod downloads;

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,24 +24,6 @@ fn make_source(bench: &Bench) -> Location {
         write(&root, &format!("more/{number}"), &bytes(number, 3000), 0o644, number);
     }
     local(&root)
-}
-
-/// The path of the `copy` example, built here unless a full test run already did.
-fn example() -> PathBuf {
-    let target = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
-    let example = target.join("examples/copy");
-    if !example.exists() {
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        // This package's cargo variables would trigger dependency rebuilds (`fluvial_tests::bed::cargo`).
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CARGO_")) {
-            if ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
-                cargo.env_remove(name);
-            }
-        }
-        let built = cargo.args(["build", "-p", "fluvial-transfer", "--example", "copy"]).status().unwrap();
-        assert!(built.success());
-    }
-    example
 }
 
 /// Files and links of the source.
@@ -112,7 +93,7 @@ async fn copy_resumes_after_five_process_kills() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_source(&bench);
-    let example = example();
+    let example = example("copy");
     for (name, target) in [("s3", minio.location("x").uri), ("local", local(&bench.path("target")).uri)] {
         let start = |halt_at: Option<u64>| {
             Command::new(&example)

@@ -45,6 +45,24 @@ pub struct Minio {
     pub data: tempfile::TempDir,
 }
 
+/// The path of an example, built here unless a full test run already did.
+pub fn example(name: &str) -> PathBuf {
+    let target = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
+    let example = target.join("examples").join(name);
+    if !example.exists() {
+        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        // This package's cargo variables would trigger dependency rebuilds (`fluvial_tests::bed::cargo`).
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CARGO_")) {
+            if ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+                cargo.env_remove(name);
+            }
+        }
+        let built = cargo.args(["build", "-p", "fluvial-transfer", "--example", name]).status().unwrap();
+        assert!(built.success());
+    }
+    example
+}
+
 /// A program of the test bed, installed if it is missing.
 pub fn bed(name: &str) -> PathBuf {
     let bed = std::env::var_os("FLUVIAL_BED")
