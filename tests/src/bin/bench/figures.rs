@@ -3,10 +3,11 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use serde::Serialize;
 
 /// The unit of a case's result, and whether higher is better.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Unit {
     WritesPerSecond,
     ReadsPerSecond,
@@ -29,6 +30,11 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
+    /// The unit that is printed with this name.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::value_variants().iter().copied().find(|unit| unit.name() == name)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::WritesPerSecond => "writes/s",
@@ -102,6 +108,9 @@ pub(crate) struct Line {
     peer_name: String,
     /// Fluvial's improvement factor over the peer, whatever the unit.
     ratio: f64,
+    /// The lowest and the highest ratio of single rounds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spread: Option<[f64; 2]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     bar: Option<f64>,
     note: String,
@@ -118,6 +127,7 @@ impl Line {
             peer: rounded(peer),
             peer_name: case.peer_name.to_owned(),
             ratio: rounded(ratio(case.unit, ours, peer)),
+            spread: spread(case.unit, case.ours, case.peer).map(|ends| ends.map(rounded)),
             bar: case.bar,
             note: case.note,
         }
@@ -141,13 +151,19 @@ impl Report {
 
     /// Formats all results as a table.
     pub(crate) fn table(&self) -> String {
-        let mut table =
-            format!("{:<24} {:>10} {:>12} {:>12} {:>7} {:>5}  peer\n", "case", "unit", "ours", "peer", "ratio", "bar");
+        let mut table = format!(
+            "{:<24} {:>10} {:>12} {:>12} {:>7} {:>14} {:>5}  peer\n",
+            "case", "unit", "ours", "peer", "ratio", "spread", "bar"
+        );
         for line in &self.lines {
             let bar = line.bar.map_or_else(String::new, |bar| bar.to_string());
+            let spread = line.spread.map_or_else(String::new, |[low, high]| format!("{low:.2} to {high:.2}"));
             let Line { case, unit, ours, peer, ratio, peer_name, .. } = line;
             // Writing to a string does not fail.
-            let _ = writeln!(table, "{case:<24} {unit:>10} {ours:>12} {peer:>12} {ratio:>7} {bar:>5}  {peer_name}");
+            let _ = writeln!(
+                table,
+                "{case:<24} {unit:>10} {ours:>12} {peer:>12} {ratio:>7} {spread:>14} {bar:>5}  {peer_name}"
+            );
         }
         table
     }
@@ -159,6 +175,15 @@ fn ratio(unit: Unit, ours: f64, peer: f64) -> f64 {
         return 0.0;
     }
     if unit.more_is_better() { ours / peer } else { peer / ours }
+}
+
+/// The lowest and the highest ratio of the rounds, each with the peer's result of the same round, or with its only one.
+fn spread(unit: Unit, ours: &[f64], peer: &[f64]) -> Option<[f64; 2]> {
+    if ours.len() < 2 || ![1, ours.len()].contains(&peer.len()) {
+        return None;
+    }
+    let ratios = ours.iter().zip(peer.iter().cycle()).map(|(ours, peer)| ratio(unit, *ours, *peer));
+    Some([ratios.clone().reduce(f64::min)?, ratios.reduce(f64::max)?])
 }
 
 /// The median, or 0 for no values.
@@ -213,6 +238,13 @@ mod tests {
     }
 
     #[test]
+    fn the_spread_pairs_the_rounds() {
+        assert_eq!(spread(Unit::Seconds, &[1.0, 4.0, 2.0], &[2.0, 4.0, 3.0]), Some([1.0, 2.0]));
+        assert_eq!(spread(Unit::Seconds, &[1.0], &[2.0]), None);
+        assert_eq!(spread(Unit::Seconds, &[1.0, 2.0], &[]), None);
+    }
+
+    #[test]
     fn median_ignores_one_outlier() {
         assert_eq!(median(&[900.0, 1.0, 1000.0]), 900.0);
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
@@ -242,7 +274,7 @@ mod tests {
         });
         assert_eq!(
             serde_json::to_string(&line).unwrap(),
-            r#"{"area":"hub","case":"write-1","unit":"writes/s","ours":1000.0,"peer":500.0,"peer_name":"etcd","ratio":2.001,"bar":1.2,"note":""}"#
+            r#"{"area":"hub","case":"write-1","unit":"writes/s","ours":1000.0,"peer":500.0,"peer_name":"etcd","ratio":2.001,"spread":[0.002,4.0],"bar":1.2,"note":""}"#
         );
     }
 }

@@ -53,6 +53,8 @@ pub(crate) struct Arguments {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
     Members,
+    /// The beginning of `members`, up to the first changes.
+    Changes,
     Rules,
 }
 
@@ -83,10 +85,10 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
     };
     if arguments.only != Some(Part::Rules) {
         for hubs in [1, 3].into_iter().filter(|hubs| arguments.hubs.is_none_or(|asked| asked == *hubs)) {
-            Fleet::start(hubs, &plan, report).await?.measure().await?;
+            Fleet::start(hubs, &plan, report).await?.measure(arguments.only).await?;
         }
     }
-    if arguments.only != Some(Part::Members) {
+    if matches!(arguments.only, None | Some(Part::Rules)) {
         let idle = Duration::from_secs(if size == Size::Small { 60 } else { 300 });
         Box::pin(rules::run(arguments.datasets, idle, report)).await?;
     }
@@ -116,7 +118,7 @@ impl<'a> Fleet<'a> {
         Ok(Self { hubs, crowds, plan, report, empty_kib, changes: 0 })
     }
 
-    async fn measure(mut self) -> Result<()> {
+    async fn measure(mut self, only: Option<Part>) -> Result<()> {
         let idle = self.empty_kib.iter().max().copied().unwrap_or_default() as f64 / 1024.0;
         self.add(
             "hub-idle-rss",
@@ -131,17 +133,23 @@ impl<'a> Fleet<'a> {
         self.place().await?;
         self.changes("change", "from a Placement change until the member acknowledges its assignment").await?;
         self.memory("rss-after-changes")?;
+        if only == Some(Part::Changes) {
+            return Ok(());
+        }
         self.kill_all().await?;
         self.changes("change-after-kill", "").await?;
         self.flap().await
     }
 
     fn add(&mut self, case: &str, unit: Unit, ours: f64, limit: f64, note: &str) -> Result<()> {
+        self.add_rounds(case, unit, &[ours], limit, note)
+    }
+
+    fn add_rounds(&mut self, case: &str, unit: Unit, ours: &[f64], limit: f64, note: &str) -> Result<()> {
         let case =
             format!("{}-{case}", if self.hubs.count() == 1 { "one".into() } else { self.hubs.count().to_string() });
         let note = format!("{} members; {note}", self.plan.members);
-        let (ours, peer) = ([ours], [limit]);
-        let case = Case { area: AREA, case, unit, ours: &ours, peer: &peer, peer_name: DESIGN, bar: Some(1.0), note };
+        let case = Case { area: AREA, case, unit, ours, peer: &[limit], peer_name: DESIGN, bar: Some(1.0), note };
         self.report.add(case)
     }
 
@@ -305,18 +313,18 @@ impl<'a> Fleet<'a> {
     async fn changes(&mut self, case: &str, note: &str) -> Result<()> {
         let mut times = Vec::new();
         for _ in 0..self.plan.changes {
-            times.extend(self.change(self.plan.members).await?);
+            times.push(self.change(self.plan.members).await?);
             self.settled().await?;
         }
         self.percentiles(case, times, note)
     }
 
-    fn percentiles(&mut self, case: &str, mut times: Vec<Duration>, note: &str) -> Result<()> {
-        times.sort_unstable();
-        let p50 = percentile(&times, 50);
-        let note =
-            format!("{note}; p50 {:.0} ms, max {:.0} ms", milliseconds(p50), milliseconds(percentile(&times, 100)));
-        self.add(&format!("{case}-p99"), Unit::Milliseconds, milliseconds(percentile(&times, 99)), 2000.0, &note)
+    /// Reports the times of several changes, each of which is a round.
+    fn percentiles(&mut self, case: &str, mut changes: Vec<Vec<Duration>>, note: &str) -> Result<()> {
+        changes.iter_mut().for_each(|times| times.sort_unstable());
+        let of_each = |percent| Vec::from_iter(changes.iter().map(|times| milliseconds(percentile(times, percent))));
+        let note = format!("{note}; p50 {:.0?} ms, max {:.0?} ms", of_each(50), of_each(100));
+        self.add_rounds(&format!("{case}-p99"), Unit::Milliseconds, &of_each(99), 2000.0, &note)
     }
 
     async fn change(&mut self, members: usize) -> Result<Vec<Duration>> {
@@ -374,7 +382,7 @@ impl<'a> Fleet<'a> {
         let (mut times, mut middle) = (Vec::new(), None);
         let steady = self.plan.members - self.plan.members.div_ceil(10);
         while started.elapsed() < self.plan.flapping {
-            times.extend(self.change(steady).await?);
+            times.push(self.change(steady).await?);
             tokio::time::sleep(Duration::from_secs(10)).await;
             if started.elapsed() > self.plan.flapping / 2 && middle.is_none() {
                 middle = Some(resident(&self.hubs)?);

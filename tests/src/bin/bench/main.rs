@@ -9,6 +9,7 @@
 //! on timing.
 #![allow(clippy::print_stdout, reason = "this program reports on stdout")]
 
+mod alternate;
 mod azure;
 mod backup;
 mod bind;
@@ -73,7 +74,7 @@ enum Area {
     /// Copies, relays, listings, mounts and hubs across long lines, against tuned peers.
     Wan(wan::Arguments),
     /// Mounted S3 datasets: warm reads against the local disk, cold reads against rclone mount, s3fs and JuiceFS.
-    Mount,
+    Mount(mount::Arguments),
     /// The native cache against Alluxio, JuiceFS and mount programs, all run by Fluvial.
     Engines,
     /// Backups of files to a disk and to S3 against restic.
@@ -89,6 +90,8 @@ enum Area {
     Fleet(fleet::Arguments),
     /// A hub with a million datasets, against PostgreSQL with the same tables; ten million files, against DuckDB.
     Catalog(catalog::Arguments),
+    /// Any of the areas with two builds in turn, against each other.
+    Alternate(alternate::Arguments),
     /// Fills a hub's store, in a process of its own.
     #[command(hide = true)]
     Fill(fill::Arguments),
@@ -120,7 +123,7 @@ async fn run() -> Result<()> {
             Area::Hub => hub::run(size, &mut report).await,
             Area::Transfer(arguments) => transfer::run(size, arguments, &mut report).await,
             Area::Wan(arguments) => wan::run(size, arguments, &mut report).await,
-            Area::Mount => mount::run(size, &mut report).await,
+            Area::Mount(arguments) => mount::run(size, arguments, &mut report).await,
             Area::Engines => engines::run(size, &mut report),
             Area::Backup => backup::run(size, &mut report).await,
             Area::Bind => bind::run(size, &mut report).await,
@@ -131,6 +134,7 @@ async fn run() -> Result<()> {
                 Box::pin(starts::run(arguments.datasets(size), &mut report)).await
             }
             Area::Catalog(arguments) => catalog::run(size, arguments, &mut report).await,
+            Area::Alternate(arguments) => alternate::run(arguments, &mut report).await,
             Area::Fill(arguments) => return fill::run(arguments).await,
             Area::FillProtected(arguments) => return fill_protected::run(arguments).await,
             Area::Members(arguments) => return crowds::serve(arguments).await,

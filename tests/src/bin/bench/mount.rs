@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -27,6 +28,16 @@ const MIB: f64 = (1 << 20) as f64;
 const SMALL_BYTES: usize = 16 << 10;
 /// The number of readers, and of files, in the parallel cases.
 const READERS: usize = 4;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Measure only the cold reads.
+    #[arg(long)]
+    only_cold: bool,
+    /// Default: 3, and 5 at size `full`.
+    #[arg(long)]
+    rounds: Option<NonZeroUsize>,
+}
 
 /// The benchmark's parameters.
 pub(crate) struct Plan {
@@ -54,8 +65,9 @@ pub(crate) struct Cold {
 }
 
 /// Runs the benchmark.
-pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
-    let plan = Plan::of(size);
+pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
+    let mut plan = Plan::of(size);
+    plan.rounds = arguments.rounds.map_or(plan.rounds, NonZeroUsize::get);
     let folder = tempfile::Builder::new().prefix("bench-mount-").tempdir()?;
     let source = folder.path().join("source");
     make(&source, &plan)?;
@@ -79,6 +91,9 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
         }
     }
     cold_lines(report, &cold)?;
+    if arguments.only_cold {
+        return Ok(());
+    }
 
     let mounted = world.mount(Kind::Fluvial, plan.rounds)?;
     // Read everything, so that every file is fully cached.

@@ -5,6 +5,7 @@
 //! with its source after the timing has ended. A case that fails is named at the end, and the other cases still run.
 
 mod buckets;
+mod commands;
 mod consensus;
 mod deployment;
 mod first_read;
@@ -60,6 +61,8 @@ enum Case {
     FromLarge,
     ToLarge,
     ServerSide,
+    Idle,
+    FirstCommand,
     LocalFirst,
     LocalAgain,
     LocalFollow,
@@ -76,6 +79,7 @@ enum Case {
     HugeStart,
     Wire,
     Mount,
+    MountSmall,
     Hubs,
 }
 
@@ -91,6 +95,8 @@ impl Case {
             Self::FromLarge => buckets::copy(run, Direction::From, large(4, 128)),
             Self::ToLarge => buckets::copy(run, Direction::To, large(4, 128)),
             Self::ServerSide => buckets::copy_inside_minio(run, large(4, 128)),
+            Self::Idle => commands::idle(run, small(3000)),
+            Self::FirstCommand => commands::first(run, small(100)),
             Self::LocalFirst => folders::first(run, Workload { size: 0, ..small(300_000) }),
             Self::LocalAgain => listings::local_again(run, Workload { size: 0, ..small(300_000) }),
             Self::LocalFollow => folders::follow(run, Workload { size: 0, ..small(100_000) }),
@@ -107,6 +113,7 @@ impl Case {
             Self::HugeStart => huge::start_and_kill(run, small(10_000_000).files),
             Self::Wire => wire::bytes_by_kind(run, large(1, 64).size),
             Self::Mount => first_read::read(run, large(1, 256)),
+            Self::MountSmall => first_read::read(run, small(200)),
             Self::Hubs => Handle::current().block_on(consensus::load(run)),
         }
     }

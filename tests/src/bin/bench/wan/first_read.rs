@@ -1,4 +1,4 @@
-//! The first sequential read of a file in a far bucket through a mount, against rclone mount and s3fs. Needs root.
+//! The first sequential read of the files of a far bucket through a mount, against rclone mount and s3fs. Needs root.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -27,17 +27,27 @@ pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let source = Place::Prefix(&store, &line, "tree");
     workload.write(&source)?;
     // Some releases of s3fs see no directory without a marker.
-    for marker in ["tree/", "tree/d00000/"] {
-        store.put_object(BUCKET, marker, b"");
+    store.put_object(BUCKET, "tree/", b"");
+    let mut files = Vec::new();
+    for path in (0..workload.files).map(Workload::path) {
+        let (directory, _) = path.split_once('/').context("the file has no directory")?;
+        store.put_object(BUCKET, &format!("tree/{directory}/"), b"");
+        let contents = store.get_object(BUCKET, &format!("tree/{path}")).context("the file is missing")?;
+        files.push((path, contents));
     }
-    let contents = store.get_object(BUCKET, &format!("tree/{}", Workload::path(0))).context("the file is missing")?;
     let mut results = Results::new(run.name, workload, Some(shape));
     for _ in 0..run.settings.rounds {
         let folder = tempfile::tempdir()?;
         let directory = folder.path().join("mount");
         let read = || {
             store.take_requests();
-            read_and_compare(&directory.join(Workload::path(0)), &contents)
+            // A program that reads many files lists them first, which spares the peers a request for each.
+            if files.len() > 1 {
+                for entry in fs::read_dir(&directory)? {
+                    fs::read_dir(entry?.path())?.for_each(drop);
+                }
+            }
+            files.iter().try_for_each(|(path, contents)| read_and_compare(&directory.join(path), contents))
         };
         let ours = Deployment::start(run.settings)?;
         ours.create_dataset(&source, &["--wait"])?;
@@ -59,12 +69,15 @@ pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
             results.add(name, measured::during(&[process.id()], read)?, store.take_requests());
         }
     }
+    if workload.is_small() {
+        return results.print(run, Some(3.0));
+    }
     results.print(run, Some(1.0))?;
     results.print_share(run, workload, shape, None)
 }
 
 fn read_and_compare(path: &Path, contents: &[u8]) -> Result<()> {
-    let (mut file, mut buffer) = (File::open(path)?, vec![0; READ]);
+    let (mut file, mut buffer) = (File::open(path)?, vec![0; READ.min(contents.len())]);
     for expected in contents.chunks(READ) {
         file.read_exact(&mut buffer[..expected.len()])?;
         ensure!(buffer.starts_with(expected), "{} has other contents", path.display());
