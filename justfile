@@ -94,6 +94,19 @@ bench AREA *ARGS: (bench-setup AREA) (release-dependencies 'restore') && (releas
       FLUVIAL_BIN=${CARGO_TARGET_DIR:-target}/release/fluvial PYTHONPATH=sdk/python/src python-sdk sdk/python/tests/bench.py; \
     else cargo run --release -p fluvial-tests --features programs --bin bench -- {{AREA}} {{ARGS}}; fi
 
+# Keep this checkout's build as the one that `just experiment` compares with.
+baseline: (experiment-build 'baseline')
+
+# Measure what the changes since `just baseline` have gained: both builds run a benchmark in turn, five times each.
+experiment AREA *ARGS: (bench-setup AREA) (experiment-build 'changed')
+    cd ${CARGO_TARGET_DIR:-target} && changed/bench alternate baseline changed -- {{AREA}} {{ARGS}}
+
+[private]
+experiment-build NAME: (release-dependencies 'restore') && (release-dependencies 'save')
+    tests/bed/install build
+    cargo build --release --config .cargo/experiment.toml --locked -p fluvial -p fluvial-tests --features fluvial-tests/programs --bin fluvial --bin bench
+    cd ${CARGO_TARGET_DIR:-target} && install -D --target-directory {{NAME}} release/fluvial release/bench
+
 # Simulate hubs and agents: give seeds to replay, `--minutes 30` for random ones, or `SEED --trace` for a full trace.
 simulate *ARGS:
     cargo run --profile simulation -p fluvial-simulation --bin simulate -- {{ARGS}}
