@@ -174,7 +174,11 @@ async fn handshake(
     let _permit = handshakes.acquire().await.map_err(io::Error::other)?;
     let stream =
         tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(authenticator.credentials.server_config())).await;
-    stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?.map(|stream| Box::new(TlsStream::Server(stream)))
+    let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    // Nothing answers the client's last message of the handshake. A client without `TCP_NODELAY` holds its first request back
+    // until that message is acknowledged, which would take 40 ms.
+    stream.get_ref().0.set_quickack(true)?;
+    Ok(Box::new(TlsStream::Server(stream)))
 }
 
 /// Identifies the peer; `None` if it presented a certificate with an invalid identity or an unknown root.

@@ -82,6 +82,14 @@ pub trait Bytes: AsyncRead + AsyncWrite + Send + Sync + Unpin {
     /// # Errors
     /// On a socket error.
     fn set_nodelay(&self, at_once: bool) -> io::Result<()>;
+
+    /// Sets `TCP_QUICKACK`. A simulated connection has no acknowledgements.
+    ///
+    /// # Errors
+    /// On a socket error.
+    fn set_quickack(&self, _at_once: bool) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Bytes for TcpStream {
@@ -91,6 +99,10 @@ impl Bytes for TcpStream {
 
     fn set_nodelay(&self, at_once: bool) -> io::Result<()> {
         Self::set_nodelay(self, at_once)
+    }
+
+    fn set_quickack(&self, at_once: bool) -> io::Result<()> {
+        Self::set_quickack(self, at_once)
     }
 }
 
