@@ -54,6 +54,8 @@ use self::standby::watching;
 
 /// Interval for liveness checks, deadlines and retries.
 const TICK: Duration = Duration::from_secs(1);
+/// The interval with which a new leader begins. Agents connect right after a hub's start, and a command may wait for that.
+const FIRST_TICK: Duration = Duration::from_millis(25);
 /// Maximum event batches (a few thousand events each) applied before planning, so that ticks are not starved.
 const BATCHES: usize = 32;
 /// How long to wait for the next batch.
@@ -170,7 +172,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 quotas::tick(context, &mut informer).await?;
                 operations::expire(context, &informer).await?;
                 // Count the interval from the end of this tick, so that slow ticks cannot starve events.
-                tick.reset();
+                tick.reset_after((leading.elapsed() / 4).clamp(FIRST_TICK, TICK));
             }
             events = watch.next() => {
                 for event in &events.map_err(watching)? {
