@@ -11,7 +11,7 @@ use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::{Changes, MirrorRules};
 use fluvial_transfer::copy::{Mode, copy_between};
 use fluvial_transfer::records::listing::OpenMount;
-use fluvial_transfer::{CopyContext, CopyJob, CopyReport, TransferError, copy};
+use fluvial_transfer::{CopyContext, CopyJob, CopyReport, Journal, TransferError, copy};
 
 use crate::support::hooked::{Call, Hooked};
 use crate::support::*;
@@ -239,4 +239,51 @@ async fn nothing_is_written_before_the_plan_under_a_limit_or_beside_other_files(
         assert!(report.stopped_by.is_some(), "{target}: {report:?}");
         assert_eq!(names(&bench.path(target)).len(), before, "{target}");
     }
+}
+
+fn with_default_limit(job: CopyJob) -> CopyJob {
+    CopyJob { mode: Mode::Mirror { previous: None, rules: MirrorRules::default() }, ..job }
+}
+
+// Promise: sync/resumed-listing
+// Promise: sync/max-delete
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_pass_changes_nothing_if_the_source_has_other_files_now() {
+    let bench = Bench::new();
+    let job = with_default_limit(interrupt(&bench).await);
+    let written = names(&bench.path("copy"));
+    fs::remove_dir_all(bench.path("source")).unwrap();
+    for number in 0..FILES {
+        write(&bench.path("source"), &format!("other-{number}"), b"no renamed file", 0o644, 2);
+    }
+    for _ in 0..2 {
+        let polls = AtomicUsize::new(0);
+        let may_go_on = move || polls.fetch_add(1, Ordering::SeqCst) > 100;
+        let report = run(job.clone(), bench.context(), may_go_on, |_| true).await.unwrap();
+        assert!(report.stopped_by.is_some(), "{report:?}");
+        assert_eq!(names(&bench.path("copy")), written);
+    }
+}
+
+// Promise: sync/resumed-listing
+#[tokio::test(flavor = "multi_thread")]
+async fn files_that_a_kill_has_left_unrecorded_count_as_the_copys() {
+    let bench = Bench::new();
+    let job = with_default_limit(interrupt(&bench).await);
+    let written = names(&bench.path("copy"));
+    // The journal as a kill before its first record leaves it.
+    let unrecorded = bench.path("unrecorded.sqlite");
+    for suffix in ["", "-wal"] {
+        fs::copy(bench.path(&format!("journal.sqlite{suffix}")), bench.path(&format!("unrecorded.sqlite{suffix}")))
+            .unwrap();
+    }
+    let forget = "INSERT OR IGNORE INTO intents SELECT job, key FROM files; DELETE FROM files; DELETE FROM runs";
+    rusqlite::Connection::open(&unrecorded).unwrap().execute_batch(forget).unwrap();
+    fs::remove_file(bench.path("source").join(&written[0])).unwrap();
+    written[1..11].iter().for_each(|name| fs::remove_file(bench.path("copy").join(name)).unwrap());
+
+    let context = CopyContext { journal: Journal::open(unrecorded).unwrap(), ..bench.context() };
+    let report = run(job, context.clone(), has_done(&context, 5), |_| true).await.unwrap();
+    assert_eq!((report.stopped_by, report.changes.removed), (None, 1), "{report:?}");
+    assert_same(&bench.path("source"), &bench.path("copy"));
 }

@@ -80,7 +80,7 @@ impl Progress {
         let text = line(status, hindrance);
         if let Some(bar) = &self.bar {
             bar.set_length(status.progress.bytes_total.max(1));
-            bar.set_position(status.progress.bytes_done);
+            bar.set_position(status.progress.bytes_done.min(status.progress.bytes_total));
             bar.set_message(output::plain(&places::as_typed(&text)));
         } else if self.lines {
             self.line(&text, activity(status), hindrance.is_some());
@@ -152,6 +152,9 @@ fn line(status: &CommonStatus, hindrance: Option<&str>) -> String {
         let files = output::count(progress.files_total, "file", "files");
         parts.push(format!("{} of {}", output::bytes(progress.bytes_done), output::bytes(progress.bytes_total)));
         parts.push(format!("{} of {files}", output::number(progress.files_done)));
+    } else if progress.files_done > 0 && status.reason == Reason::Copying {
+        let files = output::count(progress.files_done, "file", "files");
+        parts.push(format!("{} in {files} while the source is listed", output::bytes(progress.bytes_done)));
     }
     if progress.bytes_per_second >= 1.0 {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the rate is for display only")]
@@ -190,6 +193,9 @@ mod tests {
             line(&status, hindrance(&status)),
             "Copying: 1.0 MiB of 4.0 MiB, 1 of 4,000 files, 2.0 KiB/s, 26 min left, on 4 nodes"
         );
+        let progress = Done { files_done: 1000, bytes_done: 1 << 20, ..Done::default() };
+        let early = CommonStatus { progress, ..status };
+        assert_eq!(line(&early, None), "Copying: 1.0 MiB in 1,000 files while the source is listed");
         assert_eq!(line(&CommonStatus::default(), Some("waits for gpus")), "Preparing: waits for gpus");
     }
 

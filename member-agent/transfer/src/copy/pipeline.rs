@@ -75,7 +75,7 @@ async fn after_listing(
     earlier: &Changes,
 ) -> Result<CopyReport, TransferError> {
     let totals = source.sums()?;
-    run.meter.listed(totals, true);
+    run.meter.listed(totals);
     if run.ctx.max_size.is_some_and(|max| totals.bytes > max) {
         return Err(TransferError::TooLarge { bytes: totals.bytes });
     }

@@ -1,6 +1,6 @@
 //! Copy progress: counters updated by the streams, and the transfer rate.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use fluvial_base::manifest::Totals;
@@ -76,8 +76,6 @@ pub(crate) struct Meter {
     /// The listed bytes that have turned out to be the targets of symlinks.
     of_links: AtomicU64,
     tally: Mutex<Changes>,
-    /// Whether the totals are still growing, so that no time can be estimated.
-    is_listing: AtomicBool,
     sample: Mutex<Option<(jiff::Timestamp, u64)>>,
 }
 
@@ -96,7 +94,6 @@ impl Meter {
             written: AtomicU64::new(0),
             of_links: AtomicU64::new(0),
             tally: Mutex::default(),
-            is_listing: AtomicBool::new(false),
             sample: Mutex::new(None),
         }
     }
@@ -128,9 +125,9 @@ impl Meter {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows that files are being copied, and the totals that the source's listing has so far.
-    pub(crate) fn listed(&self, totals: Totals, has_ended: bool) {
-        self.is_listing.store(!has_ended, Ordering::Relaxed);
+    /// Shows that files are being copied, and the totals of the source's whole listing. Those of its beginning would make the
+    /// copy seem nearly done.
+    pub(crate) fn listed(&self, totals: Totals) {
         self.sender.send_modify(|progress| {
             progress.phase = Phase::Copying;
             progress.files_total = totals.files;
@@ -195,7 +192,7 @@ impl Meter {
                 let old = progress.bytes_per_second;
                 progress.bytes_per_second = if old > 0.0 { old + (rate - old) * weight } else { rate };
                 let left = progress.bytes_total.saturating_sub(progress.bytes_done) as f64;
-                let is_known = progress.bytes_per_second > 1.0 && !self.is_listing.load(Ordering::Relaxed);
+                let is_known = progress.bytes_per_second > 1.0 && progress.files_total > 0;
                 progress.eta_seconds = is_known.then(|| left / progress.bytes_per_second);
             }
         });

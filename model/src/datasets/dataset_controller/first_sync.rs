@@ -61,7 +61,7 @@ pub(super) fn record_listing(
         status.conditions.retain(|condition| condition.kind != scanned::CONDITION);
     }
     let message = if totals.files >= FIRST_PAGE {
-        format!("{cluster} has listed {} files, and a sync lists the rest", totals.files)
+        format!("only {} files are listed so far, and the first sync lists the rest", totals.files)
     } else {
         format!("{cluster} has listed {} objects, whose modes and times are being read", totals.files)
     };

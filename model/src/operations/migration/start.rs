@@ -220,8 +220,11 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     };
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
     let max_bytes = spare.map(|spare| plan.bytes.saturating_add((spare * 1e9 / rate.per_gb) as u64));
-    state.status.operation.progress =
-        Progress { bytes_total: plan.bytes, files_total: plan.files, ..Progress::default() };
+    state.status.operation.progress = if state.size_is_unknown() {
+        Progress::default()
+    } else {
+        Progress { bytes_total: plan.bytes, files_total: plan.files, ..Progress::default() }
+    };
     state.status.plan = Some(plan);
     PricedPass { estimate, is_priced, over_budget, max_bytes }
 }

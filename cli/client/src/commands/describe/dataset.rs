@@ -3,6 +3,7 @@
 use fluvial_kinds::about::About;
 use fluvial_kinds::kinds::dataset::SOURCE_IS_MIRROR;
 use fluvial_kinds::kinds::dataset::annotations::READ_CONTENTS;
+use fluvial_kinds::kinds::dataset::scanned::READING_METADATA;
 use fluvial_kinds::kinds::{Dataset, DatasetStatus, Home, HomeState};
 use fluvial_kinds::meta::{Condition, ConditionStatus, DESCRIPTION};
 use fluvial_kinds::uri::redacted;
@@ -93,6 +94,9 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line
     let has_rule = status.protection.iter().flat_map(|it| &it.rules).any(|rule| !rule.rule.is_empty());
     let step = |home: &Home| match home.state {
         _ if dataset.has_source_in(home) || home.outage.is_some() => None,
+        HomeState::Incomplete if status.first_sync.is_some() => {
+            Some(Line::fact("First sync", &format!("is under way: `fluvial op list{flag}` shows its progress")))
+        }
         HomeState::Damaged => Some(Line::fact("To repair", &format!("`fluvial verify {name} --repair{flag}`"))),
         HomeState::Ready | HomeState::Incomplete if home.mirror && !has_rule && !is_current(status, home) => {
             Some(Line::fact("To update", "repeat the copy's `fluvial sync`"))
@@ -117,6 +121,7 @@ fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
     let is_problem = |condition: &&Condition| match condition.kind.as_str() {
         SOURCE_IS_MIRROR | "Stalled" | "AwaitingFiles" => condition.status == ConditionStatus::True,
         "Reconciling" => false,
+        _ if condition.reason == READING_METADATA => false,
         _ => condition.status == ConditionStatus::False,
     };
     let conditions = status.conditions.iter().filter(is_problem).map(|condition| condition.message.clone());

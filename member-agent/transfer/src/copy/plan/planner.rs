@@ -309,7 +309,9 @@ impl Planner<'_> {
         let pass = self.pass;
         let previous = pass.in_previous(&row.path)?;
         self.in_previous += u64::from(previous.is_some());
-        self.changes.previous_files += u64::from(done.is_some());
+        // A kill may have come between a file's write and its record.
+        let is_ours = done.is_some() || (there.is_some() && pass.journal.has_intent(&pass.job.id, &row.path)?);
+        self.changes.previous_files += u64::from(is_ours);
         let is_intact = |done: &DoneFile| there.as_ref().is_some_and(|there| there.tag == done.target_tag);
         let is_unchanged = |done: &DoneFile| pass.is_unchanged(row, done);
         let same_size = there.as_ref().filter(|there| there.size() == row.size());

@@ -5,13 +5,14 @@
 //! Whatever needs the whole listing waits for the plan: the commits of tables, raw keys, empty directories, and every file
 //! that fails.
 //!
-//! Invariants: nothing is replaced or removed here, and it is always safe to stop early.
+//! Invariants: nothing is replaced or removed here; nothing is written while the plan could still refuse the pass; it is always
+//! safe to stop early.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Entry, RelativePath, Totals};
-use fluvial_base::transfer::Payload;
+use fluvial_base::transfer::{Changes, Payload};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +26,7 @@ use crate::copy::job::Mode;
 use crate::copy::nodes::machines_for;
 use crate::copy::ownership::Ownership;
 use crate::copy::plan;
+use crate::copy::progress::Phase;
 use crate::copy::state::arrivals::{Arrivals, Page};
 use crate::copy::state::pass::{Pass, settle_all};
 use crate::copy::state::run::Run;
@@ -109,16 +111,12 @@ fn mean_size(totals: Totals) -> u64 {
     totals.bytes / totals.files.max(1)
 }
 
-/// Keeps the progress's totals up to date, and never ends.
+/// Shows the totals as soon as the listing has ended, and never ends itself.
 async fn show_totals<T>(run: &Run, mut totals: watch::Receiver<Totals>) -> T {
-    let mut has_ended = false;
-    loop {
-        run.meter.listed(*totals.borrow_and_update(), has_ended);
-        if has_ended {
-            return std::future::pending().await;
-        }
-        has_ended = totals.changed().await.is_err();
-    }
+    run.meter.phase(Phase::Copying);
+    while totals.changed().await.is_ok() {}
+    run.meter.listed(*totals.borrow());
+    std::future::pending().await
 }
 
 /// Waits until the files that have been listed are enough for several machines, or the listing has ended.
@@ -139,7 +137,7 @@ async fn write_pages(
     stop: &CancellationToken,
 ) -> Result<(), TransferError> {
     let mut set = JoinSet::new();
-    let mut next = Some(first);
+    let mut next = Box::pin(skip_while_refusable(writer, first, &mut pages)).await?;
     while let Some(rows) = next.filter(|_| !stop.is_cancelled()) {
         let (folders, files) = writer.blocking(move |writer| prepare(writer, rows)).await?;
         if !folders.is_empty() {
@@ -151,6 +149,43 @@ async fn write_pages(
         next = pages.recv().await.map(|page| page.rows);
     }
     settle_all(&mut set).await
+}
+
+/// A resumed pass must stop before any change if too many of the copy's files have left the source, as when the wrong disk is
+/// mounted. So pages are left to the plan until they have shown enough of those files. Returns the first page to write.
+async fn skip_while_refusable(
+    writer: &Arc<Writer>,
+    first: Vec<Listed>,
+    pages: &mut mpsc::Receiver<Page>,
+) -> Result<Option<Vec<Listed>>, TransferError> {
+    let previous_files = writer.blocking(|writer| writer.pass.at_target.sums()).await?.files;
+    let may_be_refused = |unseen| {
+        let worst_case = Changes { removed: unseen, added: 1, previous_files, ..Changes::default() };
+        plan::breaks_rules(&writer.pass.job, &worst_case)
+    };
+    let mut unseen = previous_files;
+    let mut rows = first;
+    while may_be_refused(unseen) {
+        let seen;
+        (seen, rows) = writer.blocking(move |writer| Ok((count_copied(&writer.pass, &rows)?, rows))).await?;
+        unseen = unseen.saturating_sub(seen);
+        if may_be_refused(unseen) {
+            let Some(page) = pages.recv().await else { return Ok(None) };
+            rows = page.rows;
+        }
+    }
+    Ok(Some(rows))
+}
+
+/// How many files of a page the job has at the target already.
+fn count_copied(Pass { job, journal, at_target, .. }: &Pass, rows: &[Listed]) -> Result<u64, TransferError> {
+    let mut copied = 0;
+    for Listed { path, .. } in rows.iter().filter(|row| !row.entry.is_directory()) {
+        let is_there = at_target.get(path)?.is_some_and(|there| !there.entry.is_directory());
+        let is_ours = is_there && (journal.done_file(&job.id, path)?.is_some() || journal.has_intent(&job.id, path)?);
+        copied += u64::from(is_ours);
+    }
+    Ok(copied)
 }
 
 /// Chooses the files of a page that can be written now, and records that. Returns the directories that must be made for
