@@ -174,7 +174,9 @@ impl<'a> State<'a> {
         let DataMigrate { metadata, spec, .. } = self.inputs.operation;
         self.known.first_sync.take_if(|sync| *sync == metadata.uid);
         // A sync that has the rest to list may also be waiting for a Link's window, or for its agent.
-        let will_list = self.size_is_unknown() && !self.status.operation.phase.is_final() && spec.version.is_empty();
+        // It must not hold up the scan for an earlier operation, which may be waiting for that scan.
+        let is_next = self.inputs.earlier.is_none() && !self.status.operation.phase.is_final();
+        let will_list = self.size_is_unknown() && is_next && spec.version.is_empty();
         let reads_sources = self.awaits_listing || will_list || work.is_some_and(|work| work.root.is_none());
         let has_plain_sources = |dataset: &Dataset| {
             route::mount_endpoints(dataset).iter().all(|source| source.uri.is_object_store() || source.uri.is_folder())
@@ -182,6 +184,8 @@ impl<'a> State<'a> {
         if self.known.root.is_none()
             && reads_sources
             && spec.mode == MigrateMode::Sync
+            // A sync to several targets waits for a version, so that all of them get the same one.
+            && !self.inputs.operation.fans_out()
             && spec.to.external_storage.is_none()
             && !spec.common.dry_run
             && hold::is_active(self.inputs.operation)
