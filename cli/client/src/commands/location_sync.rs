@@ -37,6 +37,8 @@ pub(super) async fn run(
         return migrate::show_preview(client, &answer, start).await;
     }
     let signalled = signals::shutdown_signal()?.shared();
+    // A future that waits for a signal may be woken after another one has seen it. This one is asked without having waited.
+    let has_signal = signals::shutdown_signal()?;
     let unanswered = |why: &str| {
         anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
     };
@@ -74,7 +76,7 @@ pub(super) async fn run(
         biased;
         () = signalled.clone() => {}
         outcome = Box::pin(migrate::report(client, &created, &start)) => {
-            if signalled.now_or_never().is_none() {
+            if has_signal.now_or_never().is_none() {
                 return outcome;
             }
         }
