@@ -271,7 +271,7 @@ pub(super) fn ended(
     let is_complete = report.phase == MigratePhase::Done;
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    rules::remarks(&result.changes).into_iter().for_each(|remark| state.note(remark));
+    rules::remarks(&result.changes, result.stopped_by).into_iter().for_each(|remark| state.note(remark));
     if result.has_rewrites && work.root.is_none() {
         state.note("files had other bytes than in the copy, but the same size and time");
     }

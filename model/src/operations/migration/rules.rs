@@ -11,7 +11,7 @@ use crate::kinds::copyrule::FOR_RULE;
 use crate::kinds::datamigrate::{FollowStatus, RECENTLY_REMOVED, RecentRemovals, Removed};
 use crate::reason::Reason;
 use crate::text::{count, number};
-use crate::transfer::{Changes, MirrorRules, Refusal};
+use crate::transfer::{Changes, Limit, MirrorRules, Refusal};
 
 /// The advice that messages give about files in tables that Fluvial did not write.
 pub(super) const DELETE_FOREIGN: &str =
@@ -147,7 +147,11 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
 }
 
 /// Notes for a result about files that Fluvial did not write, and about postponed removals.
-pub(super) fn remarks(done: &Changes) -> Vec<String> {
+/// A pass that was `stopped_by` a limit before its first change has only planned these changes.
+pub(super) fn remarks(done: &Changes, stopped_by: Option<Limit>) -> Vec<String> {
+    if matches!(stopped_by, Some(Limit::Bytes | Limit::Deletions)) {
+        return table_remarks(done);
+    }
     let held_back = format!("{} will be removed once every file is copied", count(done.held_back, "file", "files"));
     let steps =
         [("replaced", done.replaced_foreign), ("removed", done.removed_foreign), ("took over", done.taken_over)];

@@ -72,7 +72,7 @@ pub(super) fn lists_for_itself(state: &State<'_>, dataset: &Dataset) -> bool {
 pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, report: &MigrateReport) -> Next {
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();
-    rules::remarks(&result.changes).into_iter().for_each(|remark| state.note(remark));
+    rules::remarks(&result.changes, result.stopped_by).into_iter().for_each(|remark| state.note(remark));
     let leftovers = synced_claims::end(state, cluster, work, report);
     let Some(version) = report.version.as_ref().filter(|_| report.phase == MigratePhase::Done) else {
         let (reason, message) = mirror::why_incomplete(state, work, report);
