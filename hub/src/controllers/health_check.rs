@@ -48,6 +48,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// Finding that nothing depends on a Storage reads the rows of all its copies. The answer holds for this many times as long
 /// as that took.
 const IDLE_PAUSE_FACTOR: u32 = 100;
+/// For how long an operation that has failed keeps the Storages of its dataset checked, since one of them may be the cause.
+const AFTER_FAILURE: Duration = Duration::from_mins(2);
 /// The number of entries in [`HealthCheck::files`] above which the map is cleared.
 pub(super) const MAX_FILES: usize = 4096;
 /// How many unchanged copies get a new `seenTime` in one check. Each costs a write to the store.
@@ -241,8 +243,10 @@ async fn is_idle(state: &ViewsState, storage: &Storage, check: &mut HealthCheck)
                     and (wanted_copies is not null or at_risk = 1)) \
          or exists (select 1 from cache_locations where namespace = homes.namespace and dataset = homes.dataset) \
          or (namespace, dataset) in (select namespace, dataset from mounts union select namespace, dataset \
-                                     from operations where finished_at is null and recurring = 0)) limit 1",
-        quoted(&storage.metadata.name)
+                                     from operations where (finished_at is null and recurring = 0) \
+                                     or (phase = 'Failed' and finished_at > '{}'))) limit 1",
+        quoted(&storage.metadata.name),
+        state.issuer.clock.now() - AFTER_FAILURE
     );
     let is_idle = query::<IgnoredAny>(state, &sql).await?.is_empty();
     check.idle_until = is_idle.then(|| asked + asked.elapsed() * IDLE_PAUSE_FACTOR);

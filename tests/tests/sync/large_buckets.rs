@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::memory_s3::{MemoryS3, Verdict};
+use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
 
 use super::run;
@@ -160,4 +161,28 @@ fn a_cutover_does_not_switch_under_a_writer_behind_its_listing() {
     is_writing.store(false, Ordering::SeqCst);
     run(api, "cutover d --to new", 0, &format!("Compared 52,{:03} files", written.len()));
     assert!(written.iter().all(|key| new.get_object("new", key).is_some()));
+}
+
+// Promise: datasets/first-listing
+#[test]
+fn a_first_sync_to_two_targets_gets_a_whole_scan() {
+    let up = Up::start(1, &["a"]);
+    let [source, one, two] = ["source", "one/copy", "two/copy"].map(|name| up.folder().join(name));
+    std::fs::create_dir(&source).unwrap();
+    (0..1500).for_each(|number| std::fs::write(source.join(number.to_string()), "contents").unwrap());
+    let line = format!("sync {} --to {} --to {} --timeout 100s", source.display(), one.display(), two.display());
+    run(&up.api, &line, 0, "1,500 files");
+    assert_eq!([one, two].map(|copy| tree::difference(&source, &copy)), ["", ""]);
+}
+
+// Promise: protection/idle
+#[test]
+fn a_failed_sync_has_its_idle_storage_checked() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    super::small_dataset(api, up.folder());
+    run(api, "sync d --to one --wait", 0, "");
+    std::fs::remove_dir_all(up.folder().join("one")).unwrap();
+    run(api, "sync d --to one --wait", 1, "");
+    api.wait_until("dataset", "d", "/status/homes/0/absence/reason", |reason| reason == "Unreachable");
 }

@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use fluvial_tests::federation::{Api, Up};
+use fluvial_tests::federation::{Api, DEADLINE, Up};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::steps::s3_options;
 use fluvial_tests::tree;
+use fluvial_tests::wait::wait_for;
 
 use super::protection::{column, until_rows};
 use super::{run, small_dataset, until_file};
@@ -160,4 +161,23 @@ fn a_copy_that_another_tool_made_is_taken_over_only_if_it_is_equal() {
     run(&up.api, &format!("{protect} --dry-run"), 1, "files that Fluvial did not write");
     fs::write(folder.join("disk/work/file"), "ours").unwrap();
     run(&up.api, &protect, 0, "1 copy of version 1");
+}
+
+// Promise: protection/existing
+#[test]
+fn a_copy_that_has_lost_its_files_unwatched_is_refilled_before_it_counts() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = small_dataset(api, up.folder());
+    run(api, "sync d --to one --wait", 0, "");
+    let copy = up.folder().join("one/d");
+    (0..10).for_each(|number| fs::remove_file(copy.join(number.to_string())).unwrap());
+    // A rule's time of creation has whole seconds.
+    let synced = jiff::Timestamp::now().as_second();
+    wait_for(DEADLINE, "the next second", || {
+        (jiff::Timestamp::now().as_second() > synced).then_some(()).ok_or("not yet")
+    });
+
+    run(api, "protect d --to one --wait", 0, "Protected");
+    assert_eq!(tree::difference(&source, &copy), "");
 }

@@ -140,6 +140,7 @@ fn migration_reads_the_source_when_the_copy_does_not_answer() {
     let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
     minio.create_bucket("far");
     api.s3_storage("far", "a", "far", &minio);
+    api.kubectl(&["patch", "storage", "far", "--type=merge", "-p", r#"{"spec":{"checkEvery":"2s"}}"#]).unwrap();
     run(api, "migrate d --to far --wait", 0, "");
     minio.hang();
     run(api, "migrate d --to one --wait --timeout 60s", 0, "complete and verified");

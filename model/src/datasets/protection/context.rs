@@ -104,6 +104,7 @@ pub(super) struct Request {
     pub(super) spec: CopyRuleSpec,
     /// Whether an administrator wrote the rule.
     trusted: Option<bool>,
+    pub(super) created: Option<Timestamp>,
 }
 
 impl Request {
@@ -113,6 +114,7 @@ impl Request {
             observed: rule.observed(),
             spec: rule.spec.clone(),
             trusted: rule.metadata.trusted(),
+            created: rule.metadata.creation_timestamp,
         }
     }
 
@@ -130,7 +132,7 @@ impl Request {
             return Vec::new();
         }
         let spec = CopyRuleSpec { copies: u32::try_from(drained.len()).unwrap_or(u32::MAX), ..CopyRuleSpec::default() };
-        vec![Self { name: String::new(), observed: String::new(), spec, trusted: None }]
+        vec![Self { name: String::new(), observed: String::new(), spec, trusted: None, created: None }]
     }
 
     pub(super) fn scope<'a>(&self, inputs: &Inputs<'a>) -> Scope<'a> {

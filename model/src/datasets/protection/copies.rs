@@ -32,8 +32,9 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
     let accepted = accepted::update(state, &chosen);
     update_restore_points(state, requests);
     let kept = needs::kept_versions(state);
-    let sync_states: Vec<SyncState> =
-        chosen.iter().map(|storage| needs::sync_state(state, storage, accepted.as_ref(), &kept)).collect();
+    let protected_since = requests.iter().filter_map(|request| request.created).min();
+    let sync_state = |storage: &String| needs::sync_state(state, storage, accepted.as_ref(), &kept, protected_since);
+    let sync_states: Vec<SyncState> = chosen.iter().map(sync_state).collect();
 
     let status = state.status();
     let wants_changes = requests.iter().any(Request::follows) || sync_states.contains(&SyncState::AwaitsSources);

@@ -33,7 +33,14 @@ pub(super) fn kept_versions(state: &State<'_>) -> Vec<Version> {
     all.filter(|version| state.is_readable(version)).cloned().collect()
 }
 
-pub(super) fn sync_state(state: &State<'_>, storage: &str, accepted: Option<&Version>, kept: &[Version]) -> SyncState {
+/// `protected_since` is when the oldest of the dataset's rules was created.
+pub(super) fn sync_state(
+    state: &State<'_>,
+    storage: &str,
+    accepted: Option<&Version>,
+    kept: &[Version],
+    protected_since: Option<Timestamp>,
+) -> SyncState {
     let home = state.mirror(storage);
     let has_failed = state.task(storage).is_some_and(|task| task.failures > 0);
     let Some(accepted) = accepted else { return SyncState::AwaitsSources };
@@ -53,7 +60,13 @@ pub(super) fn sync_state(state: &State<'_>, storage: &str, accepted: Option<&Ver
             return SyncState::Needs(Need::Version(version.number));
         }
     }
-    if home.is_some_and(|home| home.outage.is_none() && accepted.roots().any(|root| home.is_ready_with(root))) {
+    // Nobody has watched a copy from before the rule, so it counts only after a pass that refills it if need be.
+    let is_unwatched = |home: &Home| {
+        home.rule.is_empty() && home.keeping.protected_time.is_none() && Some(home.verified_time) < protected_since
+    };
+    let can_refill = accepted.number == state.status().version && state.can_read_sources();
+    let counts = |home: &Home| home.outage.is_none() && !(can_refill && is_unwatched(home));
+    if home.is_some_and(|home| counts(home) && accepted.roots().any(|root| home.is_ready_with(root))) {
         lacking.first().map_or(SyncState::Complete, |version| SyncState::Needs(Need::Import(version.number)))
     } else if is_ahead_of(accepted) {
         SyncState::AwaitsSources
