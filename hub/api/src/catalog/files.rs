@@ -2,7 +2,7 @@
 //! blocks (`docs/decisions/0039-file-index.md`).
 //!
 //! [`virtual_table`] connects the tables to SQLite, and [`plan`] picks the conditions that narrow a scan. [`scope`]
-//! finds the datasets and versions; [`search`], [`directories`] and [`changes`] walk their manifests, [`entries`]
+//! finds the datasets and versions; [`mod@search`], [`directories`] and [`changes`] walk their manifests, [`entries`]
 //! reads the reports of their copies, and [`tables`] their descriptions. [`index`] tells a search which blocks it can
 //! skip, and [`indexer`] keeps the index up to date. [`ranked`] searches for words, and finds datasets through [`words`].
 //!
