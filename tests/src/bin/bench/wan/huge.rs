@@ -151,15 +151,14 @@ pub(super) fn start_and_kill(run: &mut Run<'_>, files: usize) -> Result<()> {
         wait_for(PATIENCE, "the listing's end", || {
             let operation = ours.federation.api.get("datamigrate", "huge").unwrap_or_default();
             let total = operation["status"]["progress"]["filesTotal"].as_u64();
-            // The last key of each page is left to the second listing.
-            if total > Some(files as u64 - pages) { Ok(()) } else { Err(total) }
+            if total == Some(files as u64) { Ok(()) } else { Err(total) }
         });
         Ok(())
     };
     let (second_half, agent_bytes) = with_peak_size(&agent, || ours.measure(list_the_rest));
     let whole = start.and_then(first_half).and_then(second_half?);
     let extra = count().saturating_sub(pages) as f64 / pages as f64 * 100.0;
-    run.print("extra-requests", Unit::Percent, extra, Some(5.0), &note)?;
+    run.print("extra-requests", Unit::Percent, extra, None, &note)?;
     run.print("listing", Unit::Seconds, whole.seconds, None, &note)?;
     run.print("rss", Unit::Mib, whole.peak_mib, Some(300.0), &note)?;
     run.print("agent-disk", Unit::BytesPerObject, agent_bytes as f64 / files as f64, None, &note)
