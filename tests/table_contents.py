@@ -14,10 +14,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-import deltalake
-import pyarrow as pa
-import pyarrow.parquet as pq
-from pyiceberg.catalog.sql import SqlCatalog
+import deltalake  # type: ignore[import-not-found]
+import pyarrow as pa  # type: ignore[import-not-found]
+import pyarrow.parquet as pq  # type: ignore[import-not-found]
+from pyiceberg.catalog.sql import SqlCatalog  # type: ignore[import-not-found]
 from table_readers import Fleet
 
 # The rows, and each column's name with its type. A type of `None` is not compared.
