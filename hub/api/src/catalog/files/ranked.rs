@@ -19,7 +19,7 @@ use super::reading::{FileAccess, Reading};
 use super::search::Search;
 use super::virtual_table::Scan as _;
 use super::words::{self, Document};
-use crate::catalog::query::{Failure, lock};
+use crate::catalog::query::{Failure, QueryError, lock};
 
 const DEFAULT_LIMIT: u16 = 50;
 /// The index ranks only by field. This many candidates beyond the limit are ranked by how well their words match.
@@ -167,6 +167,14 @@ impl Searcher<'_> {
                 Err(_) if self.reading.check_deadline().is_err() => {
                     warnings
                         .push("time ran out before all files were searched: use longer words, or a namespace".into());
+                    break;
+                }
+                // One dataset's lost manifest must not hide the hits among all others.
+                Err(Failure::Query(QueryError::Manifest { version, dataset, .. })) => {
+                    warnings.push(format!(
+                        "not all files were searched, because the list of files of {version} is missing: start the agents \
+                         that have it, or run `fluvial dataset rescan {dataset}`"
+                    ));
                     break;
                 }
                 Err(failure) => return Err(failure),
