@@ -199,14 +199,15 @@ impl Catalog<'_> {
         self.add("rss", Unit::Mib, &[held], (&[held], "itself"), None, &each)
     }
 
-    /// Times the ranked search, for a word that one dataset has, one that 2% have, and one that all have.
+    /// Times the ranked search, for a word that one dataset has, one that 2% have, and one that all have. The
+    /// datasets have no manifests, so it leaves out the files.
     async fn search(&mut self) -> Result<()> {
         let mut api = self.api().await?;
         let mut get = async |path: &str| {
             let answer = api.succeed(call(Method::GET, path, "application/json", &Value::Null)).await?;
             Ok::<Value, anyhow::Error>(serde_json::from_slice(&answer)?)
         };
-        let path = |text: &str| format!("/apis/fluvial.io/v1alpha1/search?text={text}");
+        let path = |text: &str| format!("/apis/fluvial.io/v1alpha1/search?text={text}&only=datasets");
         let last = name(self.datasets - 1);
         for (case, text, hits) in
             [("search-rare", last.as_str(), 1), ("search-some", "c-07", 50), ("search-all", "bucket", 50)]

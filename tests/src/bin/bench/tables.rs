@@ -68,7 +68,10 @@ pub(crate) fn run(report: &mut Report) -> Result<()> {
         let found = table["row_count"].as_u64().context("the table has no count")?;
         ensure!(found.abs_diff(rows) < rows / 100, "the catalog has {found} rows in place of {rows}");
         let requests = store.take_requests();
-        let note = format!("{FILES} Parquet files, from the end of the scan; {}; the scan is left out", table["note"]);
+        let note = format!(
+            "{FILES} Parquet files, from the end of the scan; {}; the requests include the scan's",
+            table["note"]
+        );
         for (suffix, unit, ours, peer) in [
             ("", Unit::Seconds, seconds, peer_seconds),
             (
