@@ -283,8 +283,9 @@ fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
 
     write(&source, "new", b"changed");
     run("sync set --to mirror --wait").unwrap();
-    assert_eq!(["null", "v1", "2", "9"].map(|version| s3.head_version("set/link", version)), [200, 200, 410, 404]);
-    assert!(run("dataset cat set@2:new").unwrap_err().contains("no copy of version 2"));
+    // No copy has version 2, but its unchanged files are read from the source.
+    assert_eq!(["null", "v1", "2", "9"].map(|version| s3.head_version("set/link", version)), [200, 200, 200, 404]);
+    run("dataset cat set@2:new").unwrap_err();
     assert!(run("dataset ls set@v2").unwrap_err().contains("no version \"v2\""));
 }
 
