@@ -46,6 +46,32 @@ fn folder(uri: &str) -> PathBuf {
     uri.strip_prefix("file://").unwrap_or_else(|| panic!("{uri} is not a local directory")).into()
 }
 
+// Promise: backups/links
+// Promise: datasets/outward-links
+#[test]
+fn every_link_of_a_folder_is_backed_up_and_restored() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let top = up.folder().display();
+    let run = |line: String| api.fluvial(&Vec::from_iter(line.split(' '))).unwrap();
+    let source = up.folder().join("source");
+    tree::make(&source, 5, 10, 1000);
+    let links = [("absolute", "/etc/hostname"), ("outward", "../.."), ("dangling", "/no/such/file")];
+    links.iter().for_each(|(name, target)| std::os::unix::fs::symlink(target, source.join(name)).unwrap());
+    path_repository(api, "vault", "a", &up.folder().join("vault"), &[]);
+    api.path_storage("disk", "a", &up.folder().join("disk"));
+    // The copy of a dataset that skips such links lacks them, so its backup must read the folder.
+    for (name, skips) in [("whole", false), ("skipping", true)] {
+        run(format!("dataset create {name} --mount {top}/source --option skip_unsupported={skips} --wait"));
+        run(format!("sync {name} --to disk --wait"));
+        backup(api, name, "vault", name);
+        run(format!("restore {name} --repository vault --directory {top}/{name} --cluster a --wait"));
+        for (link, target) in links {
+            assert_eq!(fs::read_link(up.folder().join(name).join(link)).unwrap(), Path::new(target), "{name}");
+        }
+    }
+}
+
 // Promise: backups/password-file
 #[test]
 fn password_files_are_read_as_restic_reads_them_and_open_existing_repositories() {

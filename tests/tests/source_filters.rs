@@ -51,7 +51,11 @@ fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
         0,
         &format!("dataset create set --mount {top}/in/more=/sub --mount {top}/in/rev=/ --exclude .git --exclude *.tmp"),
     );
-    scan_fails("--follow-links");
+    run(api, 0, "dataset rescan set --timeout 60s");
+    assert_ne!(api.fluvial(&["dataset", "cat", "set", "model"]).unwrap_or_default(), "contents");
+    let only_links = run(api, 0, &format!("dataset create links --mount {top}/in/rev --include model --wait"));
+    assert!(only_links.contains("set-source links --follow-links"), "{only_links}");
+    run(api, 0, "dataset delete links");
     run(api, 0, "dataset set-source set --follow-links --wait --timeout 60s");
     assert_eq!(run(api, 0, "dataset cat set model"), "contents");
     let mounted = Mounted::by(api, "set", "a", folder.join("mounted"));

@@ -269,7 +269,7 @@ async fn full_target_is_reported_and_copy_resumes_with_space() {
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::type_complexity)]
 async fn unsupported_entries_are_rejected_with_escaped_names() {
-    let cases: [(&str, &dyn Fn(&std::path::Path), &str); 5] = [
+    let cases: [(&str, &dyn Fn(&std::path::Path), &str); 3] = [
         (
             "latin",
             &|root| fs::write(root.join(std::ffi::OsStr::from_bytes(b"caf\xe9")), b"").unwrap(),
@@ -285,16 +285,6 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
             &|root| drop(std::os::unix::net::UnixListener::bind(root.join("s")).unwrap()),
             "\"s\" cannot be part of a dataset: it is a socket",
         ),
-        (
-            "absolute",
-            &|root| symlink("/etc/passwd", root.join("l")).unwrap(),
-            "\"l\" cannot be part of a dataset: the link is absolute, so in a copy it points outside the tree, to \"/etc/passwd\"",
-        ),
-        (
-            "up",
-            &|root| symlink("../../x", root.join("l")).unwrap(),
-            "\"l\" cannot be part of a dataset: the link points outside the tree, to \"../../x\"",
-        ),
     ];
     for (name, make, message) in cases {
         let bench = Bench::new();
@@ -303,9 +293,7 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
         let refused = scan(&at_root(local(&bench.path(name))), &bench.blocks(), CancellationToken::new()).await;
         let shown = refused.unwrap_err().to_string();
         let hint = "the option skip_unsupported=true leaves such entries out";
-        let follow =
-            if message.contains("the link") { "--follow-links (followLinks) takes its target instead; " } else { "" };
-        assert_eq!(shown, format!("list {}: {message}; {follow}{hint}", bench.path(name).display()));
+        assert_eq!(shown, format!("list {}: {message}; {hint}", bench.path(name).display()));
 
         write(&bench.path(name), "file", b"1", 0o644, 1);
         let mut source = local(&bench.path(name));
@@ -313,6 +301,22 @@ async fn unsupported_entries_are_rejected_with_escaped_names() {
         let found = scan(&at_root(source.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
         assert_eq!((found.totals.files, found.skipped.left_out), (1, 1));
         copy(job("1", source, local(&bench.path("target"))), bench.context()).await.unwrap();
+    }
+}
+
+// Promise: datasets/outward-links
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_keeps_links_that_leave_the_tree_unless_it_skips_them() {
+    let bench = Bench::new();
+    write(&bench.path("source"), "file", b"1", 0o644, 1);
+    symlink("/etc/passwd", bench.path("source/absolute")).unwrap();
+    symlink("../../x", bench.path("source/up")).unwrap();
+    let mut source = local(&bench.path("source"));
+    for (skips, files, left_out) in [("false", 3, 0), ("true", 1, 2)] {
+        source.options.insert("skip_unsupported".into(), skips.into());
+        let found = scan(&at_root(source.clone()), &bench.blocks(), CancellationToken::new()).await.unwrap();
+        assert_eq!((found.totals.files, found.skipped.left_out), (files, left_out));
+        assert_eq!(found.skipped.line().contains("--follow-links"), left_out > 0);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::copies::overlaps::{Occupant, Role};
 use crate::copies::{kept, versions};
 use crate::datasets::dataset_controller::rescan;
 use crate::datasets::unlisted;
-use crate::file_report::Summary;
+use crate::file_report::{FileReason, Summary};
 use crate::grants::Grants;
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
@@ -225,7 +225,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
     }
     let (bytes_total, files_total, sources) = match chosen {
         Some(chosen) => (chosen.version.bytes, chosen.version.files, chosen.sources),
-        None => (known.total_bytes, known.files, route::sources_to_copy(dataset, inputs.storages)),
+        None => (known.total_bytes, known.files, sources_to_save(dataset, inputs.storages)),
     };
     let route = match route(&sources, repository, inputs.clusters, Scope::of(inputs.grants, &inputs.operation.metadata))
     {
@@ -260,7 +260,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         operation: inputs.operation.metadata.uid.clone(),
         repository: endpoint,
         root: route.source.root.clone(),
-        sources: route.source.endpoints.clone(),
+        sources: with_all_links(&route.source.endpoints, route.source.root.is_some()),
         catalog: catalog(dataset, inputs.placements),
         retention: if repository.is_retention_paused() { None } else { repository.spec.retention.clone() },
         check: spec.check,
@@ -271,6 +271,25 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         },
     };
     Plan { status, assignment: Some((route.executor, work)), dataset: None }
+}
+
+/// The places that a backup may read, best first. If the scan has left entries out of a folder, they may be links that only
+/// the folder itself has.
+fn sources_to_save(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
+    let mut sources = route::sources_to_copy(dataset, storages);
+    let report = dataset.status.as_ref().and_then(|status| status.report.as_ref());
+    if report.is_some_and(|report| report.count(FileReason::Unsupported) > 0) {
+        let hides_links = |endpoint: &Endpoint| !endpoint.uri.is_object_store() && !endpoint.keeps_links;
+        let has_more_links = |source: &Source| source.root.is_none() && source.endpoints.iter().any(hides_links);
+        sources.sort_by_key(|source| (source.has_outage, !has_more_links(source)));
+    }
+    sources
+}
+
+/// A backup of the sources keeps every link, as a sync does. That of a version has what the version has.
+fn with_all_links(sources: &[Endpoint], is_version: bool) -> Vec<Endpoint> {
+    let keeps_links = |source: &Endpoint| source.keeps_links || !(is_version || source.uri.is_object_store());
+    sources.iter().map(|source| Endpoint { keeps_links: keeps_links(source), ..source.clone() }).collect()
 }
 
 /// The metadata saved with the snapshot, as JSON: the dataset in a form that can be applied, and its Placements.
@@ -338,7 +357,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataBackupStatus, cluster: &str, wor
     let sources = dataset.and_then(|dataset| route::refreshed_sources(&work.sources, dataset, inputs.storages));
     let work = BackupWork {
         repository: refreshed_repository(&work.repository, inputs.repository),
-        sources: sources.unwrap_or_else(|| work.sources.clone()),
+        sources: with_all_links(sources.as_ref().unwrap_or(&work.sources), work.root.is_some()),
         ..work.clone()
     };
     let keep = |status| Plan { status, assignment: Some((cluster.to_owned(), work.clone())), dataset: None };

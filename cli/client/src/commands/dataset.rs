@@ -26,7 +26,7 @@ use http::Method;
 use kube::Client;
 use serde_json::json;
 
-use self::common::{RequestedScan, request_scan, wait_for_digests, wait_for_scan};
+use self::common::{RequestedScan, request_scan, wait_for_digests, wait_for_scan, warn_if_only_links};
 pub(crate) use self::common::{name_and_version, options_secret, path, scan_now, scanned, totals};
 pub(crate) use self::mounts::target_uri;
 use super::options::{self, Options, SplitOptions};
@@ -203,6 +203,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
                 output::print(&created)?;
             }
             let made = Dataset { status: Some(scanned.clone()), ..made.clone() };
+            warn_if_only_links(&made, &scanned);
             arguments.print.print(&totals(name, &scanned), &made)
         }
         Command::History(command) => Box::pin(versions::run(&client::connect(kubeconfig).await?, &command)).await,

@@ -45,7 +45,7 @@ pub struct Selection {
     /// Whether the location is a home of its dataset. Its manifest then determines the files and modes, so inherited
     /// ACLs and other people's special files are ignored.
     pub is_home: bool,
-    /// Whether links that are absolute or leave the tree are listed like any other.
+    /// Whether links that are absolute or leave the tree are listed even with `skip_unsupported`, and by older agents.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_links: bool,
     /// Whether listings of a folder report the hard links, ACLs and extended attributes that a copy loses.
@@ -168,6 +168,12 @@ impl Location {
     pub fn flag(&self, key: &str) -> Result<bool, TransferError> {
         let value = self.option(key).unwrap_or("false");
         value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
+    }
+
+    /// Whether links that are absolute or leave the tree are listed like any other. `skip_unsupported` leaves them out of a
+    /// dataset's versions.
+    pub(crate) fn keeps_links(&self) -> Result<bool, TransferError> {
+        Ok(self.selection.keeps_links || self.selection.is_home || !self.flag("skip_unsupported")?)
     }
 
     /// Whether the option `metadata` says to take all file metadata from listings.

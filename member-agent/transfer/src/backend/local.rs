@@ -97,7 +97,7 @@ impl LocalBackend {
             reports_unreadable: true,
             needs_readable: location.selection.needs_readable,
             reads_acls: false,
-            keeps_links: location.selection.keeps_links || location.selection.is_home,
+            keeps_links: location.keeps_links()?,
             reports_losses: location.selection.reports_losses && !location.selection.is_home,
             protected: Protected::default(),
             folder_access: location.selection.folder_access.clone(),

@@ -88,7 +88,7 @@ impl Sftp {
             parents: Arc::new(Parents::default()),
         };
         let skips_unsupported = location.flag("skip_unsupported")?;
-        let keeps_links = location.selection.keeps_links || location.selection.is_home;
+        let keeps_links = location.keeps_links()?;
         let view = View { selector: Selector::of(location)?, skips_unsupported, keeps_links, ..View::default() };
         Ok(Self {
             tree,

@@ -143,6 +143,15 @@ fn source_agent_backs_up_to_a_shared_object_store() {
     assert_eq!(again.spec, world.dataset.spec, "the catalog entry round-trips");
 }
 
+// Promise: backups/links
+#[test]
+fn a_running_backup_of_a_folder_keeps_asking_for_all_links() {
+    let world = world("s3://bucket/r", "");
+    let (cluster, work) = world.backup(&operation(), None, None).assignment.unwrap();
+    let (_, later) = world.backup(&operation(), Some((&cluster, &work)), None).assignment.unwrap();
+    assert!(work.sources[0].keeps_links && later == work);
+}
+
 #[test]
 fn backup_to_a_directory_on_another_machine_fails_with_reason() {
     let other = world("file:///r", "b");

@@ -216,6 +216,19 @@ pub(crate) async fn scanned(
     })
 }
 
+/// A snapshot in Hugging Face's cache consists of links, which lead nowhere in a mount or a copy.
+pub(super) fn warn_if_only_links(dataset: &Dataset, status: &DatasetStatus) {
+    let keeps_links =
+        dataset.readable_sources().iter().any(|(mount, uri)| uri.is_folder() && !mount.filter().follow_links);
+    if keeps_links && status.files > 0 && status.total_bytes == 0 {
+        let name = &dataset.metadata.name;
+        eprintln!(
+            "warning: {name} has only links or empty files; to take what links point to, run `fluvial dataset set-source \
+             {name} --follow-links`"
+        );
+    }
+}
+
 /// A one-line summary of a dataset's size.
 pub(crate) fn totals(name: &str, status: &DatasetStatus) -> String {
     let by = status.source_cluster.as_deref().map(|cluster| format!(", listed by {cluster}")).unwrap_or_default();
