@@ -44,7 +44,11 @@ impl Dataset {
 
     /// The directory of a snapshot that holds the dataset's metadata files.
     pub(crate) fn catalog(&self) -> PathBuf {
-        PathBuf::from(format!("/{}/{}.fluvial", self.namespace, self.name))
+        PathBuf::from(format!("/{}/{}", self.namespace, self.catalog_name()))
+    }
+
+    pub(crate) fn catalog_name(&self) -> String {
+        format!("{}.fluvial", self.name)
     }
 
     /// The tags for an operation's snapshot of this dataset.

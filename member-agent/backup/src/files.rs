@@ -1,7 +1,7 @@
 //! A repository's files, in a directory or bucket, in restic's layout.
 //!
-//! Writes are atomic and durable on return; in a directory they use a temporary file, fsync and rename. Calls block,
-//! and run on the library's threads or the blocking pool.
+//! Writes are atomic and durable on return; in a directory they use a temporary file, fsync and rename. Calls block.
+//! Those to a bucket must not be made from a future.
 
 use std::fs::{self, File as FsFile, OpenOptions};
 use std::io::{self, Write};
@@ -85,6 +85,10 @@ impl Files {
     /// A display name without secrets.
     pub(crate) fn backend(&self) -> &str {
         &self.backend
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.at, At::Directory(_))
     }
 
     fn writer(&self, op: &'static str, path: &str) -> Result<&dyn StorageBackend, TransferError> {

@@ -1,8 +1,8 @@
 //! Dataset backup and restore with restic-compatible repositories (⑤, applied by the reconciler).
 //!
-//! Repositories use restic format 2, via `rustic_core` over [`files`]. [`save()`] writes a snapshot, reading the
-//! dataset's backends without a mount. [`restore()`] exposes a snapshot as a [`fluvial_transfer::backend::Reader`] and
-//! copies from it, so restores are resumed, verified and committed like any copy.
+//! Repositories use restic format 2. `rustic_core` opens, indexes, checks and prunes them, over [`files`]. [`save()`] writes a
+//! snapshot, reading the dataset's backends without a mount. [`restore()`] exposes a snapshot as a
+//! [`fluvial_transfer::backend::Reader`] and copies from it, so restores are resumed, verified and committed like any copy.
 //!
 //! Invariants: every listed file is either saved in one consistent state or named in the snapshot's report; everything
 //! that a snapshot references is durable before the snapshot; writers hold a restic lock, and deletion holds an
@@ -12,17 +12,15 @@
 
 mod backend;
 mod catalog;
+mod cipher;
 mod entry;
 mod error;
 mod files;
 mod lock;
 mod meter;
-mod prefetch;
 mod repository;
 mod restore;
 mod save;
-mod snapshot_backend;
-mod source;
 mod stop;
 mod tree;
 

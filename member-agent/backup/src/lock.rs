@@ -9,15 +9,11 @@ use std::sync::{Arc, Condvar, LazyLock, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
-use aes256ctr_poly1305aes::aead::Aead;
-use aes256ctr_poly1305aes::aead::generic_array::GenericArray;
 use jiff::{SignedDuration, Timestamp};
-use rustic_core::repofile::MasterKey;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use crate::BackupError;
+use crate::cipher::{Cipher, file_name};
 use crate::files::{Files, Folder, RepositoryPath};
 use crate::stop::Stop;
 
@@ -82,34 +78,6 @@ fn hostname() -> String {
     name.trim().to_owned()
 }
 
-/// The cipher for lock files, which are encrypted like every other file of the repository.
-struct Cipher(Aes256CtrPoly1305Aes);
-
-impl Cipher {
-    fn new(key: &MasterKey) -> Option<Self> {
-        let bytes: [u8; 64] = [key.encrypt.as_slice(), &key.mac.k, &key.mac.r].concat().try_into().ok()?;
-        Some(Self(Aes256CtrPoly1305Aes::new(&bytes.into())))
-    }
-
-    fn seal(&self, content: &Content) -> Option<Vec<u8>> {
-        let nonce: [u8; 16] = rand::random();
-        let plain = serde_json::to_vec(content).ok()?;
-        let sealed = self.0.encrypt(GenericArray::from_slice(&nonce), plain.as_slice()).ok()?;
-        Some([nonce.as_slice(), &sealed].concat())
-    }
-
-    fn open(&self, sealed: &[u8]) -> Option<Content> {
-        let (nonce, sealed) = sealed.split_at_checked(16)?;
-        let plain = self.0.decrypt(GenericArray::from_slice(nonce), sealed).ok()?;
-        // In format 2, the first byte marks compressed data.
-        let plain = match plain.split_first() {
-            Some((2, compressed)) => zstd::decode_all(compressed).ok()?,
-            _ => plain,
-        };
-        serde_json::from_slice(&plain).ok()
-    }
-}
-
 /// A lock that is held, and renewed, until it is dropped.
 pub(crate) struct Lock {
     shared: Arc<Shared>,
@@ -131,9 +99,7 @@ impl Lock {
     ///
     /// # Errors
     /// [`BackupError::Locked`], and what the repository reports.
-    pub(crate) fn take(files: Arc<Files>, key: &MasterKey, exclusive: bool, stop: Stop) -> Result<Self, BackupError> {
-        let damaged = || BackupError::Damaged { backend: files.backend().to_owned(), what: "its key".to_owned() };
-        let cipher = Cipher::new(key).ok_or_else(damaged)?;
+    pub(crate) fn take(files: Arc<Files>, cipher: Cipher, exclusive: bool, stop: Stop) -> Result<Self, BackupError> {
         let shared =
             Arc::new(Shared { files, cipher, exclusive, stop, name: Mutex::default(), given_up: Condvar::new() });
         shared.check_conflicts("")?;
@@ -175,7 +141,7 @@ impl Shared {
                 Err(fluvial_transfer::TransferError::NotFound { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };
-            let Some(content) = self.cipher.open(&sealed) else {
+            let Some(content) = self.cipher.decrypt_json::<Content>(&sealed) else {
                 let what = format!("lock {name} cannot be read");
                 return Err(BackupError::Damaged { backend: self.files.backend().to_owned(), what });
             };
@@ -189,9 +155,8 @@ impl Shared {
     }
 
     fn write(&self) -> Result<String, BackupError> {
-        let damaged = || BackupError::Damaged { backend: self.files.backend().to_owned(), what: "its key".to_owned() };
-        let sealed = self.cipher.seal(&Content::own(self.exclusive)).ok_or_else(damaged)?;
-        let name = hex::encode(Sha256::digest(&sealed));
+        let sealed = self.cipher.encrypt_json(&Content::own(self.exclusive), None);
+        let name = file_name(&sealed);
         // Register before writing, so that other tasks in this process do not consider the lock stale.
         HELD.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
         match self.files.write(RepositoryPath::In(Folder::Locks, &name), &[sealed.into()]) {

@@ -18,10 +18,9 @@ impl Meter {
             .map(|counter| counter.load(Ordering::Relaxed))
     }
 
-    /// Begins another pass over the same files.
-    pub(crate) fn rewind(&self) {
-        self.counts.files_done.store(0, Ordering::Relaxed);
-        self.counts.bytes_done.store(0, Ordering::Relaxed);
+    /// Takes back the progress of a file that is read again or left out.
+    pub(crate) fn discard(&self, bytes: u64) {
+        self.counts.bytes_done.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn file_done(&self) {

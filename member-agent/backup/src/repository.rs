@@ -19,8 +19,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
 use crate::backend::Backend;
+use crate::cipher::{Cipher, file_name};
 use crate::entry::{Dataset, Entry, INCOMPLETE_TAG, maker};
-use crate::files::Files;
+use crate::files::{Files, Folder, RepositoryPath};
 use crate::lock::Lock;
 use crate::stop::Stop;
 use crate::tree::Indexed;
@@ -31,9 +32,9 @@ const MAX_SNAPSHOTS: usize = 200;
 const MAX_PROBLEMS: usize = 20;
 /// How many times [`retry_if_index_in_use`] repeats a check that has panicked.
 const CHECK_RETRIES: usize = 4;
-/// Initial data pack size, the same as restic's.
+/// The size of the packs that pruning writes in a small repository, the same as restic's.
 const PACK: u64 = 16 << 20;
-/// Maximum pack size, since each pack being written is held in memory.
+/// Their size in a large repository. Each pack that is being written is held in memory.
 const MAX_PACK: u64 = 64 << 20;
 /// The zstd level. Higher levels cost more time than they save in I/O.
 const COMPRESSION: i32 = 1;
@@ -104,7 +105,8 @@ pub struct Repository {
     pub(crate) inner: rustic_core::Repository<OpenStatus>,
     pub(crate) files: Arc<Files>,
     pub(crate) stop: Stop,
-    store: Arc<Backend>,
+    pub(crate) cipher: Cipher,
+    pub(crate) store: Arc<Backend>,
 }
 
 impl Repository {
@@ -165,7 +167,8 @@ impl Repository {
         if !(1..=2).contains(&version) {
             return Err(BackupError::Version { backend, version });
         }
-        Ok(Self { inner, files, stop, store })
+        let cipher = Cipher::new(&inner.key()).ok_or(BackupError::Damaged { backend, what: "its key".to_owned() })?;
+        Ok(Self { inner, files, stop, cipher, store })
     }
 
     fn backend(&self) -> &str {
@@ -181,7 +184,7 @@ impl Repository {
     }
 
     pub(crate) fn lock(&self, exclusive: bool) -> Result<Lock, BackupError> {
-        Lock::take(self.files.clone(), &self.inner.key(), exclusive, self.stop.clone())
+        Lock::take(self.files.clone(), self.cipher.clone(), exclusive, self.stop.clone())
     }
 
     /// Runs `work` under a shared lock, or an exclusive one if `exclusive`.
@@ -227,11 +230,15 @@ impl Repository {
         Ok((all.iter().map(summarize).collect(), count))
     }
 
-    /// Writes a draft snapshot to the repository, and returns it with its final id.
-    pub(crate) fn commit(&self, mut draft: SnapshotFile) -> Result<SnapshotFile, BackupError> {
-        let id = self.inner.save_snapshots(vec![draft.clone()]).and_then(|()| self.store.commit_draft());
-        draft.id = self.convert_error("write the snapshot", id)?.into();
-        Ok(draft)
+    /// Writes a snapshot whose trees and contents are durable, and returns it with its id.
+    pub(crate) fn commit(&self, mut snapshot: SnapshotFile) -> Result<SnapshotFile, BackupError> {
+        // The lock may have been lost meanwhile.
+        self.stop.settle(Ok(()))?;
+        let encrypted = self.cipher.encrypt_json(&snapshot, None);
+        let name = file_name(&encrypted);
+        snapshot.id = self.convert_error("write the snapshot", name.parse())?;
+        self.files.write(RepositoryPath::In(Folder::Snapshots, &name), &[encrypted.into()])?;
+        Ok(snapshot)
     }
 
     pub(crate) fn all(&self) -> Result<Vec<SnapshotFile>, BackupError> {
@@ -373,7 +380,7 @@ fn open_store(
 ) -> Result<(Arc<Files>, Stop, Arc<Backend>), BackupError> {
     let files = Arc::new(Files::open(&target.location, handle.clone())?);
     let stop = Stop::new(cancel);
-    let backend = Backend::new(files.clone(), stop.clone(), handle.clone());
+    let backend = Backend::new(files.clone(), stop.clone());
     Ok((files, stop, Arc::new(backend)))
 }
 

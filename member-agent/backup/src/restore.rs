@@ -3,16 +3,21 @@
 //! The snapshot is the source of an ordinary copy: progress survives interruption, every file is verified at the
 //! target, and the target appears atomically. If the snapshot has digests, the copy must match them.
 
+mod contents;
+mod snapshot_backend;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use fluvial_base::file_report::Summary;
 use fluvial_base::incarnation::Incarnation;
 use fluvial_base::manifest::{Digest, RelativePath, Root, Selection, TreeBuilder};
+use fluvial_transfer::backend::Tag;
 use fluvial_transfer::backend::readonly::ReadOnly;
 use fluvial_transfer::copy::copy_between;
-use fluvial_transfer::records::listing::OpenMount;
+use fluvial_transfer::records::listing::{Listed, OpenMount};
 use fluvial_transfer::{BlockStore, CopyContext, CopyJob, CopyReport, Location, SourceMount, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -21,13 +26,15 @@ use rustic_core::repofile::{NodeType, SnapshotFile};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use self::contents::{Chunk, Contents};
+use self::snapshot_backend::{SnapshotBackend, restore_error};
 use crate::BackupError;
+use crate::backend::Backend;
 use crate::catalog::{SavedDigests, saved_report};
 use crate::entry::{Dataset, Entry};
 use crate::lock::Lock;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::snapshot_backend::{SnapshotBackend, Top, restore_error};
-use crate::tree::{Walk, entry_of, is_restored, mode_from_restic};
+use crate::tree::{Indexed, Node, Walk, entry_of, is_restored, mode_from_restic, read_directory};
 
 /// What to restore, and where.
 #[derive(Debug, Clone)]
@@ -69,6 +76,8 @@ pub struct Restored {
     pub top_mode: Option<u32>,
     /// The files among the chosen paths that the backup could not save. The report's rows are in the block store.
     pub lacks: Summary,
+    /// How many directories and chunks were read from the repository.
+    pub blob_reads: u64,
 }
 
 /// Starts or resumes a restore.
@@ -101,6 +110,7 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
             copy: copied.map_err(|error| restore_error(error, opened.repository))?,
             top_mode: opened.top_mode,
             lacks: opened.lacks,
+            blob_reads: opened.store.blob_reads.load(Ordering::Relaxed),
         })
     }
     .boxed()
@@ -116,6 +126,15 @@ struct Opened {
     top_mode: Option<u32>,
     lacks: Summary,
     lock: Lock,
+    store: Arc<Backend>,
+}
+
+/// The directory of a snapshot that is restored.
+#[derive(Clone, Copy)]
+struct Top {
+    tree: TreeId,
+    /// The directory's mode. The root of a snapshot has none.
+    mode: Option<u32>,
 }
 
 fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: CancellationToken) -> Result<Opened, BackupError> {
@@ -149,7 +168,8 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         Some(owner) if entry.is_some() => Some(SavedDigests::open(&indexed, &snapshot, owner, at)?),
         _ => None,
     };
-    let root = blocks.in_batches(|put| manifest(&indexed, top.tree, digests, &job.paths, put, &backend));
+    let mut contents = Contents::create(blocks)?;
+    let root = blocks.in_batches(|put| select(&indexed, top.tree, digests, &job.paths, &mut contents, put, &backend));
     let root = repository.stop.settle(root)?;
     if let (Some(entry), Some(root), true) = (&entry, root, job.paths.is_empty())
         && entry.root != root.to_string()
@@ -158,14 +178,22 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
         return Err(BackupError::Damaged { backend: at.to_owned(), what });
     }
     let top_mode = top.mode;
-    let backend = SnapshotBackend::new(backend, indexed, top, Selection::new(&job.paths), repository.stop.clone());
-    Ok(Opened { repository: at.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock })
+    let backend = SnapshotBackend(Arc::new(snapshot_backend::Snapshot {
+        name: backend,
+        repository: indexed,
+        is_local: repository.files.is_local(),
+        contents,
+        top_mode,
+        stop: repository.stop.clone(),
+    }));
+    let store = repository.store.clone();
+    Ok(Opened { repository: at.to_owned(), backend, snapshot: summary, entry, root, top_mode, lacks, lock, store })
 }
 
 /// The tree to restore from: the dataset's directory, or a foreign snapshot's single path.
 fn top(
     repository: &Repository,
-    indexed: &crate::tree::Indexed,
+    indexed: &Indexed,
     snapshot: &SnapshotFile,
     owner: Option<&Dataset>,
 ) -> Result<Top, BackupError> {
@@ -186,17 +214,14 @@ fn top(
 ///
 /// A snapshot records the absolute path, but its tree has only the components given on restic's command line: a suffix
 /// of that path, or none for `.`.
-fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, backend: &str) -> Result<Top, BackupError> {
+fn foreign_top(indexed: &Indexed, root: TreeId, path: &Path, backend: &str) -> Result<Top, BackupError> {
     let (mut top, mut tree, mut typed) = (Top { tree: root, mode: None }, root, PathBuf::new());
-    for _ in path.components() {
-        let nodes = indexed.get_tree(&tree).map_err(|error| BackupError::library("read tree", backend, &error))?.nodes;
+    for _ in path.components().skip(1) {
+        let nodes = read_directory(indexed, tree, backend)?;
         let [only] = nodes.as_slice() else { break };
-        typed.push(only.name());
+        typed.push(&*only.name);
         if path.ends_with(&typed) {
-            top = Top {
-                tree: only.subtree.unwrap_or(tree),
-                mode: only.subtree.and(only.meta.mode).map(mode_from_restic),
-            };
+            top = Top { tree: only.subtree.unwrap_or(tree), mode: only.subtree.and(only.mode).map(mode_from_restic) };
         }
         let Some(below) = only.subtree else { break };
         tree = below;
@@ -204,12 +229,16 @@ fn foreign_top(indexed: &crate::tree::Indexed, root: TreeId, path: &Path, backen
     Ok(top)
 }
 
-/// Builds the selection's manifest if the snapshot has digests, and checks that every selected path exists.
-fn manifest(
-    indexed: &Arc<crate::tree::Indexed>,
+/// Adds the selected entries to `contents`, and checks that every selected path exists. Returns the root of their manifest if
+/// the snapshot has digests.
+///
+/// The manifest is built in any case, because that refuses a name that occurs twice and an entry below a link.
+fn select(
+    indexed: &Arc<Indexed>,
     top: TreeId,
     mut digests: Option<SavedDigests>,
     paths: &[RelativePath],
+    contents: &mut Contents,
     put: &dyn Fn(Vec<u8>) -> Result<(), TransferError>,
     backend: &str,
 ) -> Result<Option<Root>, BackupError> {
@@ -220,7 +249,7 @@ fn manifest(
     let all = if digested { Selection::default() } else { selection.clone() };
     for step in Walk::new(indexed.clone(), top, all, backend)? {
         let (path, node) = step?;
-        let digest: Option<Digest> = match (&mut digests, &node.node_type) {
+        let digest: Option<Digest> = match (&mut digests, &node.kind) {
             (Some(digests), NodeType::File) => digests.next()?,
             _ => None,
         };
@@ -229,12 +258,47 @@ fn manifest(
         }
         missing.remove(&path);
         let entry = entry_of(&node, &path, backend, digest)?;
-        let pushed = builder.push(&path, entry);
+        let pushed = builder.push(&path, entry.clone());
         pushed.map_err(|error| TransferError::Build { why: error.to_string() })?;
+        add_chunks(indexed, &path, &node, contents, backend)?;
+        contents.push(Listed { path, entry: entry.without_digest(), tag: tag_of(&node), mount: 0 })?;
     }
+    contents.flush()?;
     if let Some(path) = missing.first() {
         return Err(BackupError::NoPath { snapshot: backend.to_owned(), path: path.to_string() });
     }
     let built = builder.finish().map_err(|error| TransferError::Build { why: error.to_string() })?;
     Ok(digested.then_some(built.root))
+}
+
+fn add_chunks(
+    indexed: &Indexed,
+    path: &RelativePath,
+    node: &Node,
+    contents: &Contents,
+    backend: &str,
+) -> Result<(), BackupError> {
+    let mut start = 0;
+    for id in &node.content {
+        let Ok(blob) = indexed.get_index_entry(id) else {
+            let what = format!("{path:?} cannot be restored: the index lacks its blob {id}");
+            return Err(BackupError::Damaged { backend: backend.to_owned(), what });
+        };
+        let length = blob.data_length();
+        if length > 0 {
+            contents.push_chunk(path, &Chunk { id: id.to_hex().as_str().to_owned(), start, length })?;
+        }
+        start += u64::from(length);
+    }
+    Ok(())
+}
+
+/// A version token derived from a node's contents and metadata, not its path.
+fn tag_of(node: &Node) -> Tag {
+    let mut hasher = blake3::Hasher::new();
+    for blob in &node.content {
+        hasher.update(blob.to_hex().as_str().as_bytes());
+    }
+    let mode = node.mode.unwrap_or(0);
+    Tag(format!("{}-{}-{mode:o}-{}-{}", node.size, node.mtime_ns, node.kind, hasher.finalize().to_hex()))
 }

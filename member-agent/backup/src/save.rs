@@ -1,34 +1,60 @@
 //! Writes one snapshot of a dataset, reading directly from its sources.
+//!
+//! The sources are listed to disk. The listing is divided into [`batches`], whose [`contents`] are read unless the [`parent`]
+//! snapshot has them. The [`chunker`] cuts files, and the [`packer`] stores the chunks that are new. This thread takes the
+//! entries in path order, and gives them to the [`tree_writer`] and to the manifest.
+
+mod batches;
+mod chunker;
+mod contents;
+mod pack;
+mod pack_writer;
+mod packer;
+mod parent;
+mod prefetch;
+#[cfg(test)]
+mod tests;
+mod tree_writer;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 
 use fluvial_base::file_report::{FileReason, Summary};
 use fluvial_base::incarnation::Incarnation;
-use fluvial_base::manifest::{Root, Selection, Totals};
-use fluvial_transfer::backend::Detail;
-use fluvial_transfer::records::listing::{Listing, OpenMount};
+use fluvial_base::manifest::{Built, DIRECTORY_MODE, Entry, Root, Totals, TreeBuilder};
+use fluvial_transfer::backend::{Detail, written_mode};
+use fluvial_transfer::records::listing::{self, Listing, OpenMount, top_mode};
 use fluvial_transfer::{Access, BlockStore, TransferError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustic_core::repofile::{NodeType, SnapshotFile};
-use rustic_core::{BackupOptions, ParentOptions, SnapshotOptions};
+use rustic_core::repofile::{SnapshotFile, SnapshotSummary};
+use rustic_core::{SnapshotOptions, TreeId, jiff};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use self::batches::Batches;
+use self::chunker::Chunker;
+use self::contents::{Backup, Change, Stored, store_catalog_file};
+use self::pack_writer::WRITES;
+use self::packer::Packer;
+use self::parent::{Parent, revision};
+use self::tree_writer::TreeWriter;
 use crate::BackupError;
-use crate::catalog::{SavedDigests, saved_report};
-use crate::entry::{Dataset, INCOMPLETE_TAG, maker, maker_tag, operation_tag};
+use crate::catalog::{self, saved_report};
+use crate::entry::{Dataset, FORMAT, INCOMPLETE_TAG, maker, maker_tag, operation_tag};
 use crate::meter::Meter;
-use crate::prefetch::ParentFile;
 use crate::repository::{Repository, Snapshot, Target, entry, summarize};
-use crate::source::{Backup, Entries, KnownFiles, Outcome, Pass, Source};
-use crate::tree::{Indexed, Walk, size_and_time};
+use crate::stop::CANCELLED;
+use crate::tree::{Indexed, time_to_restic};
 
-/// The maximum number of passes over the listing. Each pass retries the files that changed after their first part was
-/// read.
-const PASSES: u32 = 3;
+/// The memory for data in flight if the caller sets no limit.
+const DEFAULT_MEMORY: u64 = 128 << 20;
+const SMALLEST_PACK: u64 = 4 << 20;
+/// Pruning would repack anything below 30% of its own packs, which have up to 64 MiB.
+const LARGEST_PACK: u64 = 20 << 20;
+/// A dataset's files are below the directories of its namespace and its name.
+const DATASET_DEPTH: usize = 1;
 
 /// What to back up, and where.
 #[derive(Debug, Clone)]
@@ -52,6 +78,8 @@ pub struct Save {
     pub host: String,
     /// Fail if the sources have no files.
     pub expects_files: bool,
+    /// The bytes of files and packs that may be in memory at once.
+    pub memory: Option<u64>,
 }
 
 /// What was backed up.
@@ -83,12 +111,12 @@ pub fn save<'a>(
         let handle = Handle::current();
         let scratch = blocks.scratch()?;
         let (blocks, child) = (blocks.clone(), cancel.child_token());
-        // Cancel the library's threads if this future is dropped.
+        // Stop the backup's threads if this future is dropped.
         let guard = child.clone().drop_guard();
         let run = move || run(job, scratch.path(), blocks, meter, handle, child);
         let saved = fluvial_runtime::spawn_blocking(run).await;
         drop(guard);
-        saved.map_err(|_| TransferError::Cancelled { op: "back up" })?
+        saved.map_err(|_| CANCELLED)?
     }
     .boxed()
 }
@@ -101,111 +129,185 @@ fn run(
     handle: Handle,
     cancel: CancellationToken,
 ) -> Result<Saved, BackupError> {
-    let repository = Repository::open(&job.repository, &handle, cancel.clone())?;
+    let repository = Repository::open(&job.repository, &handle, cancel)?;
     let _shared = repository.lock(false)?;
     let indexed = repository.indexed()?;
     if let Some(saved) = written_before(&repository, &indexed, &job, &blocks)? {
         return Ok(saved);
     }
-    let file = scratch.join("source");
-    let listed =
-        handle.block_on(cancel.run_until_cancelled(Listing::to_read(&file, &job.sources, job.source_root, &blocks)));
-    let mut listing = listed.ok_or(TransferError::Cancelled { op: "back up" })??;
-    if let Some(root) = job.source_root {
-        listing = listing.of_version(&scratch.join("version"), root, &blocks)?;
-        listing.require_all_files()?;
-    }
+    let mut snapshot = new_snapshot(&repository, &job)?;
+    let listing = handle.block_on(repository.stop.unless_cancelled(list(&job, scratch, &blocks)))?;
     let listed = listing.sums()?;
     if job.expects_files && listed.files == 0 {
         return Err(BackupError::SourceEmpty);
     }
     meter.files_total.store(listed.files, Ordering::Relaxed);
     meter.bytes_total.store(listed.bytes, Ordering::Relaxed);
-    let options = SnapshotOptions::default().host(Some(job.host)).command(Some("fluvial backup".to_owned()));
-    let blank = options.add_tags(&job.dataset.tags(&job.id)).and_then(|options| options.to_snapshot());
-    let mut blank = repository.convert_error("back up", blank)?;
-    if let Some(incarnation) = &job.incarnation {
-        blank.tags.add(maker_tag(incarnation));
-    }
+
+    let previous = previous_snapshot(&repository, &job.dataset, &snapshot);
+    snapshot.parent = previous.as_ref().map(|previous| previous.id);
+    let open_parent = |previous| Parent::open(&indexed, &previous, &job.dataset, repository.files.backend());
+    let parent = repository.stop.settle(previous.map(open_parent).transpose())?.flatten();
+
+    // A third of the memory is for files. The rest is for the pack that is being filled, and those that are being written.
+    let memory = job.memory.unwrap_or(DEFAULT_MEMORY);
+    let pack_size = (memory * 2 / 3 / (1 + WRITES as u64)).clamp(SMALLEST_PACK, LARGEST_PACK);
     let backup = Arc::new(Backup {
+        chunker: repository.convert_error("back up", Chunker::new(repository.inner.config()))?,
+        packer: Packer::new(&repository, indexed, pack_size as usize, handle.clone())?,
         handle,
-        mounts: job.sources,
         listing,
-        is_pinned: job.source_root.is_some(),
-        dataset: job.dataset,
-        objects: job.catalog,
-        blocks,
-        scratch: scratch.to_owned(),
         meter,
         stop: repository.stop.clone(),
     });
-    let (mut draft, Outcome { built, report, .. }) = write_draft(&repository, indexed, &backup, blank)?;
-    check_vanished(&backup, report.count(FileReason::Vanished), listed.files)?;
+    let batches = Batches::new(&backup, &job.sources, job.source_root.is_some(), parent, memory / 3);
+    let summary = snapshot.summary.get_or_insert_default();
+    let written = write_trees(&job, &backup, batches, summary, scratch, &blocks);
+    // The packs are written and indexed after a failure too, so that the next attempt need not store them again.
+    let closed = backup.packer.close(summary);
+    let Written { tree, built, report } =
+        repository.stop.settle(written.and_then(|written| closed.map(|()| written)))?;
+    check_vanished(&backup.handle, &job.sources, report.count(FileReason::Vanished), listed.files)?;
+
+    summary.backup_end = jiff::Zoned::now();
+    summary.backup_duration = summary.backup_end.duration_since(&summary.backup_start).as_secs_f64();
+    summary.total_duration = summary.backup_duration;
+    snapshot.tree = tree;
     if report.failed > 0 {
-        draft.tags.add(INCOMPLETE_TAG.to_owned());
+        snapshot.tags.add(INCOMPLETE_TAG.to_owned());
     }
-    let mut snapshot = summarize(&repository.commit(draft)?);
-    (snapshot.files, snapshot.bytes) = (built.totals.files, built.totals.bytes);
+    let mut snapshot = summarize(&repository.commit(snapshot)?);
+    snapshot.files = built.totals.files;
+    snapshot.bytes = built.totals.bytes;
     snapshot.root = Some(built.root.to_string());
     let bytes_read = backup.meter.counts.bytes_read.load(Ordering::Relaxed);
     Ok(Saved { snapshot, root: built.root, totals: built.totals, bytes_read, files: report })
 }
 
-/// Saves the files as a draft snapshot. Each further pass uses the previous draft as its parent, so it reads only the
-/// files that the previous draft lacks.
-fn write_draft(
-    repository: &Repository,
-    mut indexed: Arc<Indexed>,
-    backup: &Arc<Backup>,
-    mut blank: SnapshotFile,
-) -> Result<(SnapshotFile, Outcome), BackupError> {
-    let (dataset, backend) = (&backup.dataset, repository.files.backend());
-    let own = maker(&blank.tags).into_iter().map(|maker| (dataset.namespace.clone(), maker)).collect();
+/// Lists the sources, or the version that they must have.
+async fn list(job: &Save, scratch: &Path, blocks: &BlockStore) -> Result<Listing, TransferError> {
+    let listing = Listing::to_read(&scratch.join("source"), &job.sources, job.source_root, blocks).await?;
+    let Some(root) = job.source_root else { return Ok(listing) };
+    let version = listing.of_version(&scratch.join("version"), root, blocks)?;
+    version.require_all_files()?;
+    Ok(version)
+}
+
+/// A snapshot that has all but its tree.
+fn new_snapshot(repository: &Repository, job: &Save) -> Result<SnapshotFile, BackupError> {
+    let options = SnapshotOptions::default().host(Some(job.host.clone())).command(Some("fluvial backup".to_owned()));
+    let snapshot = options.add_tags(&job.dataset.tags(&job.id)).and_then(|options| options.to_snapshot());
+    let mut snapshot = repository.convert_error("back up", snapshot)?;
+    snapshot.paths.add(job.dataset.files().display().to_string());
+    if let Some(incarnation) = &job.incarnation {
+        snapshot.tags.add(maker_tag(incarnation));
+    }
+    Ok(snapshot)
+}
+
+/// The dataset's newest snapshot that the namespace of the `new` one has made.
+fn previous_snapshot(repository: &Repository, dataset: &Dataset, new: &SnapshotFile) -> Option<SnapshotFile> {
+    let own = maker(&new.tags).into_iter().map(|maker| (dataset.namespace.clone(), maker)).collect();
     let latest = repository.find("latest", dataset, &own).ok();
-    let mut parent = latest.filter(|parent| Dataset::of_tags(&parent.tags).as_ref() == Some(dataset));
-    let (mut number, mut earlier) = (1, None);
-    loop {
-        let pass = Arc::new(Pass::new(backup.clone(), number)?);
-        let before = parent.as_ref().map(|parent| parent_files(&indexed, parent, dataset, backend)).transpose()?;
-        let source = Source { entries: Mutex::new(Some(Entries::new(pass.clone(), before.flatten(), earlier))) };
-        let mut parents = ParentOptions::default();
-        match &parent {
-            Some(parent) => parents.parents = vec![parent.id.to_hex().as_str().to_owned()],
-            None => parents.force = true,
+    latest.filter(|latest| Dataset::of_tags(&latest.tags).as_ref() == Some(dataset))
+}
+
+/// What a snapshot holds.
+struct Written {
+    tree: TreeId,
+    built: Built,
+    report: Summary,
+}
+
+/// Gives the packer all that the snapshot needs: the dataset's files, then the catalog files that describe them.
+fn write_trees(
+    job: &Save,
+    backup: &Backup,
+    batches: Batches<'_>,
+    summary: &mut SnapshotSummary,
+    scratch: &Path,
+    blocks: &BlockStore,
+) -> Result<Written, BackupError> {
+    let dataset = &job.dataset;
+    let mut trees = TreeWriter::new(&backup.packer);
+    let mode = backup.handle.block_on(top_mode(&job.sources))?.unwrap_or(DIRECTORY_MODE);
+    trees.push(0, tree_writer::directory(&dataset.namespace, DIRECTORY_MODE))?;
+    trees.push(DATASET_DEPTH, tree_writer::directory(&dataset.name, mode))?;
+    let built = write_files(batches, &mut trees, summary, blocks)?;
+    let report = backup.listing.store_report(blocks)?;
+
+    let entry = crate::entry::Entry {
+        format: FORMAT,
+        dataset: dataset.clone(),
+        root: built.root.to_string(),
+        totals: built.totals,
+        catalog: job.catalog.clone(),
+    };
+    trees.push(DATASET_DEPTH, tree_writer::directory(&dataset.catalog_name(), DIRECTORY_MODE))?;
+    for file in catalog::write(scratch, &entry, built.root, &report, blocks)? {
+        let content = store_catalog_file(backup, &file)?;
+        let time = Some(summary.backup_start.timestamp());
+        trees.push(DATASET_DEPTH + 1, tree_writer::file(file.name, file.size, 0o644, time, content))?;
+        count_file(summary, file.size, Change::New);
+    }
+    let tree = trees.finish()?;
+    summary.total_dirs_processed = trees.directories;
+    Ok(Written { tree, built, report })
+}
+
+/// Adds the dataset's entries to the trees, and returns their manifest.
+fn write_files(
+    mut batches: Batches<'_>,
+    trees: &mut TreeWriter<'_>,
+    summary: &mut SnapshotSummary,
+    blocks: &BlockStore,
+) -> Result<Built, BackupError> {
+    blocks.in_batches(|put| {
+        let mut manifest = TreeBuilder::new(|_, bytes| put(bytes));
+        while let Some(batch) = batches.next()? {
+            for Stored { mut row, content, change } in batch {
+                let name = row.path.name().unwrap_or_default();
+                let node = match &mut row.entry {
+                    Entry::Directory { mode } => tree_writer::directory(name, *mode),
+                    Entry::Symlink { target } => tree_writer::link(name, target),
+                    Entry::File(file) => {
+                        // Drop setuid and setgid: a snapshot has no owners, so restic would restore the file as root's.
+                        file.mode = written_mode(file.mode);
+                        let time = time_to_restic(file.mtime_ns);
+                        let mut node = tree_writer::file(name, file.size, file.mode, time, content);
+                        node.meta.inode = revision(&row.tag);
+                        node
+                    }
+                };
+                if !node.is_dir() {
+                    count_file(summary, node.meta.size, change);
+                }
+                trees.push(DATASET_DEPTH + row.path.depth(), node)?;
+                manifest.push(&row.path, row.entry).map_err(listing::built)?;
+            }
         }
-        let mut options = BackupOptions::default();
-        options.no_scan = true;
-        options.parent_opts = parents;
-        let draft = indexed.archive(&options, &source, blank.clone(), &[dataset.files()]);
-        let draft = repository.convert_error("back up", draft)?;
-        let summary = draft.summary.clone().unwrap_or_default();
-        // `rustic_core` only logs a file that fails inside the library, so compare the file counts to detect such a
-        // loss.
-        let agrees = |it: &&Outcome| it.built.totals.files + it.catalog_files == summary.total_files_processed;
-        let Some(outcome) = pass.outcome.get().filter(agrees) else {
-            let message = "the files that were stored are not those that were read".to_owned();
-            return Err(BackupError::Repository { op: "back up", backend: backend.to_owned(), message });
-        };
-        if !outcome.was_interrupted || number == PASSES {
-            return Ok((draft, outcome.clone()));
-        }
-        let next = blank.summary.get_or_insert_default();
-        (next.data_added, next.data_added_packed) = (summary.data_added, summary.data_added_packed);
-        (number, parent, earlier) = (number + 1, Some(draft), Some(pass.saved.clone()));
-        backup.meter.rewind();
-        drop(indexed);
-        indexed = repository.indexed()?;
+        Ok(manifest.finish().map_err(listing::built)?)
+    })
+}
+
+fn count_file(summary: &mut SnapshotSummary, size: u64, change: Change) {
+    summary.total_files_processed += 1;
+    summary.total_bytes_processed += size;
+    match change {
+        Change::New => summary.files_new += 1,
+        Change::Changed => summary.files_changed += 1,
+        Change::Unchanged => summary.files_unmodified += 1,
     }
 }
 
 /// Fails if most of the listed files have vanished. Some files always come and go in a source that is in use, but a
 /// source that was unmounted or deleted must not be saved as a snapshot.
-fn check_vanished(backup: &Backup, vanished: u64, listed: u64) -> Result<(), BackupError> {
+fn check_vanished(handle: &Handle, mounts: &[OpenMount], vanished: u64, listed: u64) -> Result<(), BackupError> {
     if vanished > listed / 2 {
         return Err(BackupError::SourceVanished { vanished, listed });
     }
-    for mount in backup.mounts.iter().filter(|mount| vanished > 0 && mount.backend.source_detail() == Detail::Full) {
-        backup.handle.block_on(mount.backend.probe(Access::Read))?;
+    for mount in mounts.iter().filter(|mount| vanished > 0 && mount.backend.source_detail() == Detail::Full) {
+        handle.block_on(mount.backend.probe(Access::Read))?;
     }
     Ok(())
 }
@@ -231,26 +333,4 @@ fn written_before(
     snapshot.root = Some(entry.root.clone());
     let files = saved_report(repository, indexed, &written, &job.dataset, &[], blocks)?;
     Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0, files }))
-}
-
-/// The files of the parent snapshot with their digests; `None` if it has no entry that can be read.
-fn parent_files(
-    indexed: &Arc<Indexed>,
-    parent: &SnapshotFile,
-    dataset: &Dataset,
-    backend: &str,
-) -> Result<Option<KnownFiles<ParentFile>>, BackupError> {
-    let Ok(top) = indexed.node_from_path(parent.tree, &dataset.files()) else { return Ok(None) };
-    let Some(tree) = top.subtree else { return Ok(None) };
-    let Ok(mut digests) = SavedDigests::open(indexed, parent, dataset, backend) else { return Ok(None) };
-    let files = Walk::new(indexed.clone(), tree, Selection::default(), backend)?.filter_map(move |step| match step {
-        Ok((path, node)) if node.node_type == NodeType::File => {
-            let (size_and_time, ctime, revision) = (size_and_time(&node.meta), node.meta.ctime, node.meta.inode);
-            Some(digests.next().map(|digest| (path, ParentFile { size_and_time, ctime, revision, digest })))
-        }
-        Ok(_) => None,
-        Err(error) => Some(Err(error)),
-    });
-    let files: Box<dyn Iterator<Item = _> + Send> = Box::new(files);
-    Ok(Some(files.peekable()))
 }

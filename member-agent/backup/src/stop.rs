@@ -1,4 +1,4 @@
-//! A stop signal and first error shared by an operation's threads, since `rustic_core` continues after per-file errors.
+//! A stop signal and first error shared by an operation's threads. `rustic_core` would hide the errors of its backend.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -7,6 +7,8 @@ use rustic_core::{ErrorKind, RusticError};
 use tokio_util::sync::CancellationToken;
 
 use crate::BackupError;
+
+pub(crate) const CANCELLED: TransferError = TransferError::Cancelled { op: "back up" };
 
 /// The stop signal that the reading and the writing side of one operation share.
 #[derive(Clone)]
@@ -30,12 +32,22 @@ impl Stop {
         self.cancel.is_cancelled() || self.first.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
+    /// Fails if the work must end. The reason is left for [`Self::take`].
+    pub(crate) fn check(&self) -> Result<(), TransferError> {
+        if self.stopped() { Err(CANCELLED) } else { Ok(()) }
+    }
+
+    pub(crate) async fn unless_cancelled<T>(
+        &self,
+        work: impl Future<Output = Result<T, TransferError>>,
+    ) -> Result<T, TransferError> {
+        self.cancel.run_until_cancelled(work).await.unwrap_or(Err(CANCELLED))
+    }
+
     /// Takes the reason why the work stopped. Call this after all threads have ended.
     pub(crate) fn take(&self) -> Option<BackupError> {
         let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let cancelled =
-            || self.cancel.is_cancelled().then_some(BackupError::Transfer(TransferError::Cancelled { op: "back up" }));
-        first.or_else(cancelled)
+        first.or_else(|| self.cancel.is_cancelled().then_some(CANCELLED.into()))
     }
 
     /// Returns the recorded error, which is more precise than the library's, or else `result`.

@@ -1,17 +1,63 @@
-//! Walks a snapshot's trees in path order, and converts nodes to manifest entries.
+//! Decodes a snapshot's directories, walks them in path order, and converts their nodes to manifest entries.
 
+use std::ffi::OsStr;
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Digest, Entry, File, RelativePath, Selection};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::check_link_target;
-use rustic_core::repofile::{Metadata, Node, NodeType};
-use rustic_core::{IndexedFullStatus, TreeId, jiff};
+use rustic_core::repofile::{self, BlobType, NodeType};
+use rustic_core::{DataId, IndexedFullStatus, TreeId, jiff};
+use serde::Deserialize;
 
 use crate::BackupError;
 
-/// A repository whose index is in memory. The index takes about 60 bytes per blob, and a blob holds 1 MiB on average.
+/// A repository whose index is in memory. The index takes about 60 bytes per blob, and a blob holds a small file, or
+/// about 1 MiB of a large one.
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
+
+/// What Fluvial uses of an entry of a directory. A directory is decoded as a whole, and the library's nodes are twice as
+/// large.
+#[derive(Deserialize)]
+#[serde(from = "repofile::Node")]
+pub(crate) struct Node {
+    pub(crate) name: Box<OsStr>,
+    pub(crate) kind: NodeType,
+    pub(crate) size: u64,
+    pub(crate) mtime_ns: i64,
+    /// The mode in restic's format.
+    pub(crate) mode: Option<u32>,
+    pub(crate) inode: u64,
+    pub(crate) content: Box<[DataId]>,
+    pub(crate) subtree: Option<TreeId>,
+}
+
+impl From<repofile::Node> for Node {
+    fn from(node: repofile::Node) -> Self {
+        Self {
+            name: node.name().into(),
+            kind: node.node_type,
+            size: node.meta.size,
+            mtime_ns: time_from_restic(node.meta.mtime),
+            mode: node.meta.mode,
+            inode: node.meta.inode,
+            content: node.content.as_deref().unwrap_or_default().into(),
+            subtree: node.subtree,
+        }
+    }
+}
+
+/// Reads and decodes one directory.
+pub(crate) fn read_directory(repository: &Indexed, tree: TreeId, backend: &str) -> Result<Vec<Node>, BackupError> {
+    #[derive(Deserialize)]
+    struct Directory {
+        nodes: Option<Vec<Node>>,
+    }
+    let json = repository.cat_blob(BlobType::Tree, tree.to_hex().as_str());
+    let json = json.map_err(|error| BackupError::library("read tree", backend, &error))?;
+    let damaged = |error| BackupError::Damaged { backend: backend.to_owned(), what: format!("tree {tree}: {error}") };
+    Ok(serde_json::from_slice::<Directory>(&json).map_err(damaged)?.nodes.unwrap_or_default())
+}
 
 /// Maps the Unix setuid, setgid and sticky bits to Go's, which restic stores.
 const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
@@ -35,11 +81,6 @@ fn time_from_restic(time: Option<jiff::Timestamp>) -> i64 {
     i64::try_from(nanoseconds).unwrap_or(if nanoseconds < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// Size and modification time of a node.
-pub(crate) fn size_and_time(meta: &Metadata) -> (u64, i64) {
-    (meta.size, time_from_restic(meta.mtime))
-}
-
 /// Converts a node to a manifest entry.
 ///
 /// # Errors
@@ -55,18 +96,16 @@ pub(crate) fn entry_of(
         name: path.as_str().escape_debug().to_string(),
         why: why.to_owned(),
     };
-    match &node.node_type {
+    match &node.kind {
         NodeType::File => {
-            let (size, mtime_ns) = size_and_time(&node.meta);
-            let mode = mode_from_restic(node.meta.mode.unwrap_or(0o644));
-            Ok(Entry::File(File { size, mtime_ns, mode, digest }))
+            let mode = mode_from_restic(node.mode.unwrap_or(0o644));
+            Ok(Entry::File(File { size: node.size, mtime_ns: node.mtime_ns, mode, digest }))
         }
         NodeType::Dir => {
-            Ok(node.meta.mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode: mode_from_restic(mode) }))
+            Ok(node.mode.map_or(Entry::DIRECTORY, |mode| Entry::Directory { mode: mode_from_restic(mode) }))
         }
         NodeType::Symlink { .. } => {
-            let target =
-                node.node_type.to_link().to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
+            let target = node.kind.to_link().to_str().ok_or_else(|| refuse("the target of the link is not UTF-8"))?;
             check_link_target(target).map_err(|why| refuse(&why))?;
             Ok(Entry::Symlink { target: target.to_owned() })
         }
@@ -79,7 +118,7 @@ pub(crate) fn entry_of(
 /// Whether a node is restored. It must be selected, or be a directory above a selected path, because the directory's
 /// mode protects that path.
 pub(crate) fn is_restored(selection: &Selection, path: &RelativePath, node: &Node) -> bool {
-    if node.is_dir() { selection.intersects(path) } else { selection.contains(path) }
+    if node.kind == NodeType::Dir { selection.intersects(path) } else { selection.contains(path) }
 }
 
 /// Iterates over the selected nodes below a tree, each directory before its contents. Only one directory per level is
@@ -105,9 +144,8 @@ impl Walk {
     }
 
     fn enter(&mut self, path: RelativePath, tree: TreeId) -> Result<(), BackupError> {
-        let tree = self.repository.get_tree(&tree);
-        let tree = tree.map_err(|error| BackupError::library("read tree", &self.backend, &error))?;
-        self.open.push((path, tree.nodes.into_iter()));
+        let nodes = read_directory(&self.repository, tree, &self.backend)?;
+        self.open.push((path, nodes.into_iter()));
         Ok(())
     }
 
@@ -118,7 +156,7 @@ impl Walk {
                 self.open.pop();
                 continue;
             };
-            let name = node.name().into_owned();
+            let name = &node.name;
             let joined = match name.to_str() {
                 Some(name) => directory.join(name).map_err(|error| error.to_string()),
                 None => Err("its name is not UTF-8".to_owned()),

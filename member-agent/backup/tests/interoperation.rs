@@ -11,12 +11,13 @@ use crate::support::{Bench, describe, files_below, make_tree, noise, restic};
 
 // Promise: backups/restic
 // Promise: backups/contents
+// Promise: backups/links
 #[tokio::test]
 async fn restic_lists_checks_and_restores_our_backup() {
     let bench = Bench::new().await;
     make_tree(&bench.path("source"));
     let saved = bench.save(&bench.path("source")).await.unwrap();
-    assert_eq!(saved.snapshot.files, 13, "files and links");
+    assert_eq!(saved.snapshot.files, 15, "files and links");
     assert!(saved.snapshot.bytes > 41 << 20 && saved.bytes_read == saved.snapshot.bytes);
 
     let listed = bench.restic(&["snapshots", "--json"]).unwrap();
@@ -251,4 +252,35 @@ async fn no_restore_gives_a_setuid_or_setgid_file() {
     restic.env("RESTIC_PASSWORD", crate::support::PASSWORD).current_dir(bench.path("by-restic"));
     assert!(restic.output().unwrap().status.success());
     assert_eq!((bench.restore("old", "latest", &[]).await.unwrap().copy.root, mode("old/tool")), (root, 0o755));
+}
+
+// Promise: backups/restic
+#[tokio::test]
+async fn restic_cuts_a_file_where_we_do_and_rebuilds_the_index_from_our_packs() {
+    let bench = Bench::new().await;
+    fs::write(bench.path("source/large"), noise(3, 24 << 20)).unwrap();
+    fs::write(bench.path("source/text"), "compressible ".repeat(1000)).unwrap();
+    bench.save(&bench.path("source")).await.unwrap();
+    files_below(&bench.path("repository/index")).iter().for_each(|index| fs::remove_file(index).unwrap());
+    bench.restic(&["rebuild-index"]).unwrap();
+    bench.restore("restored", "latest", &[]).await.unwrap();
+    assert_eq!(describe(&bench.path("restored")), describe(&bench.path("source")));
+
+    let before = bench.repository_bytes();
+    bench.restic(&["backup", bench.path("source").to_str().unwrap()]).unwrap();
+    // About one boundary in 16,000 differs, because restic's rolling hash begins a byte later.
+    assert!(bench.repository_bytes() - before < 12 << 20, "{before} bytes became {}", bench.repository_bytes());
+}
+
+// Promise: backups/restic
+#[tokio::test]
+async fn a_repository_without_compression_gets_none() {
+    let bench = Bench::new().await;
+    make_tree(&bench.path("source"));
+    let old = bench.path("old");
+    restic(&old, crate::support::PASSWORD, &["init", "--repository-version", "1"]).unwrap();
+    let mut job = bench.job(&bench.path("source"));
+    job.repository.location = Location::new(format!("file://{}", old.display()));
+    fluvial_backup::save(job, &bench.blocks, Default::default(), Default::default()).await.unwrap();
+    restic(&old, crate::support::PASSWORD, &["check", "--read-data"]).unwrap();
 }

@@ -110,7 +110,7 @@ async fn files_that_change_are_saved_whole_or_reported() {
                 fs::write(file, noise(100 + number as u64, size + 1)).unwrap();
             }
             ("gone", _, 1..) | ("large-gone", Some(1..), _) => fs::remove_file(file).unwrap(),
-            ("still", ..) => assert_eq!(reads.fetch_add(1, Ordering::Relaxed), 0, "later passes do not read it again"),
+            ("still", ..) => assert_eq!(reads.fetch_add(1, Ordering::Relaxed), 0, "it is read once"),
             _ => {}
         }
         Ok(())
@@ -247,4 +247,38 @@ async fn mirror_is_saved_as_its_version_describes_it() {
     (job.source_root, job.dataset.name) = (Some(root), "other".into());
     let saved = run(&bench, job).await.unwrap();
     assert_eq!((saved.root, saved.bytes_read, saved.files), (root, 20, Summary::default()));
+}
+
+// Promise: backups/atomic-snapshot
+#[tokio::test]
+async fn the_attempt_after_an_outage_stores_only_what_is_missing() {
+    let bench = bench_with("large later").await;
+    let job = hooked(&bench, Detail::Full, |name, _| match name {
+        "later" => Err(TransferError::Cancelled { op: "read" }),
+        _ => Ok(()),
+    });
+    run(&bench, job).await.unwrap_err();
+    assert_eq!(files_below(&bench.path("repository/snapshots")).len(), 0);
+    let saved = bench.save(&bench.path("source")).await.unwrap();
+    assert!(saved.snapshot.added_bytes < 10_000, "{saved:?}");
+    bench.restic(&["check", "--read-data"]).unwrap();
+}
+
+// Promise: backups/incremental
+#[tokio::test]
+async fn an_unchanged_file_whose_chunks_are_lost_is_saved_again() {
+    let bench = bench_with("large small").await;
+    bench.save(&bench.path("source")).await.unwrap();
+    // The catalog files share the first backup's pack, so the parent must be the second one.
+    fs::write(bench.path("source/new"), "new").unwrap();
+    bench.save(&bench.path("source")).await.unwrap();
+    let packs = files_below(&bench.path("repository/data"));
+    fs::remove_file(packs.iter().max_by_key(|pack| pack.metadata().unwrap().len()).unwrap()).unwrap();
+    bench.restic(&["rebuild-index"]).unwrap();
+    let error = bench.restore("damaged", "latest", &[]).await.unwrap_err();
+    assert!(error.to_string().contains("\"large\" cannot be restored"), "{error}");
+
+    assert_eq!(bench.save(&bench.path("source")).await.unwrap().bytes_read, LARGE as u64 + 10);
+    bench.restore("restored", "latest", &[]).await.unwrap();
+    assert_eq!(describe(&bench.path("restored")), describe(&bench.path("source")));
 }

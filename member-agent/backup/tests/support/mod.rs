@@ -81,6 +81,7 @@ impl Bench {
             catalog: serde_json::json!({"kind": "Dataset", "spec": {"mounts": []}}),
             host: "test".to_owned(),
             expects_files: false,
+            memory: None,
         }
     }
 
@@ -195,6 +196,8 @@ pub fn make_tree(root: &Path) {
     symlink("plain.txt", root.join("link")).unwrap();
     symlink("../../plain.txt", root.join("deep/a/up")).unwrap();
     symlink("nowhere", root.join("dangling")).unwrap();
+    symlink("/etc/hostname", root.join("absolute")).unwrap();
+    symlink("../../..", root.join("deep/outward")).unwrap();
 }
 
 /// Describes everything about a tree that a restore must preserve.

@@ -57,6 +57,7 @@ impl BackupTasks {
             catalog: serde_json::from_str(&work.catalog).unwrap_or_default(),
             host: HOST.to_owned(),
             expects_files: work.expects_files,
+            memory: Some(self.copies.memory.bytes_per_copy()),
         };
         let (meter, started) = (Arc::new(Meter::default()), Instant::now());
         let saving = async {

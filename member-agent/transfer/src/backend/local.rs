@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 
 use self::files::{Inner, View, hash_range, mtime_of, read_range, tag_of};
 pub use self::files::{is_temporary, temporary_name};
-pub(crate) use self::threads::{blocking, on_one_thread};
+pub use self::threads::{blocking, on_one_thread};
 pub(crate) use self::walk::EXACT;
 use super::attributes::Attributes;
 use super::bucket::Bucket;

@@ -599,7 +599,8 @@ pub(crate) async fn for_each_file(
     }
 }
 
-pub(crate) fn built(error: BuildError<TransferError>) -> TransferError {
+/// The error of building a manifest from listed entries.
+pub fn built(error: BuildError<TransferError>) -> TransferError {
     match error {
         BuildError::Sink(error) => error,
         BuildError::NotADirectory { path } => TransferError::MountConflict { path: path.to_string() },

@@ -1,15 +1,19 @@
-//! The `backup` benchmark: a first backup of a tree into an empty repository, on disk and in S3, against restic.
+//! The `backup` benchmark, against restic: a first backup of large files to a disk and to S3, and the [`folders`] that people
+//! have.
 //!
-//! Fluvial runs the agent's backup with its defaults: the source is listed before and after, BLAKE3 digests are
-//! computed besides restic's hashes, and writes are synced. Both create a repository of format 2, with compression.
+//! Fluvial runs the agent's backup with its defaults: BLAKE3 digests are computed besides restic's hashes, and writes are
+//! synced. Both create a repository of format 2, with compression.
+
+mod folders;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use fluvial_backup::{Dataset, Meter, Repository, Save, Target, save};
 use fluvial_model::manifest::RelativePath;
+use fluvial_tests::bed::bed_bin;
 use fluvial_tests::minio::Minio;
 use fluvial_tests::tree;
 use fluvial_transfer::BlockStore;
@@ -29,8 +33,33 @@ const BUCKET: &str = "bench";
 const PASSWORD: &str = "bench";
 const MIB: usize = 1 << 20;
 
+/// The test bed's name for a current restic.
+const RESTIC: &str = "restic-current";
+
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
+    /// Run only these parts.
+    #[arg(long, value_delimiter = ',', default_value = "large,system,flat")]
+    only: Vec<Part>,
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// The folder that `system` copies and backs up.
+    #[arg(long, default_value = "/usr/share")]
+    system_folder: PathBuf,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Mostly large files, to a disk and to S3.
+    Large,
+    /// A system folder: the first backup, two repeats and the restore.
+    System,
+    /// One folder of 200,000 tiny files: the first backup and the restore.
+    Flat,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Once {
     /// `file:///DIR` or `s3://BUCKET/PREFIX`.
     repository: String,
     /// A folder.
@@ -43,8 +72,8 @@ pub(crate) struct Arguments {
 }
 
 /// Runs one backup, or creates an empty repository.
-pub(crate) async fn once(arguments: Arguments) -> Result<()> {
-    let Arguments { repository, source, state, create } = arguments;
+pub(crate) async fn once(arguments: Once) -> Result<()> {
+    let Once { repository, source, state, create } = arguments;
     let repository = Target { location: location(repository)?, password: PASSWORD.into(), untrimmed_password: None };
     if create {
         let handle = Handle::current();
@@ -64,6 +93,7 @@ pub(crate) async fn once(arguments: Arguments) -> Result<()> {
         catalog: serde_json::Value::Null,
         host: "bench".to_owned(),
         expects_files: false,
+        memory: None,
     };
     let saved = save(job, &blocks, Arc::new(Meter::default()), CancellationToken::new()).await?;
     eprintln!("{}", serde_json::to_string(&saved.snapshot)?);
@@ -85,12 +115,23 @@ struct Bench {
 }
 
 /// Runs the benchmark.
-pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
+pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -> Result<()> {
+    for part in arguments.only {
+        match part {
+            Part::Large => large_files(size, arguments.rounds, report).await?,
+            Part::System => folders::system(&arguments.system_folder, arguments.rounds, report).await?,
+            Part::Flat => folders::flat(arguments.rounds, report).await?,
+        }
+    }
+    Ok(())
+}
+
+async fn large_files(size: Size, rounds: usize, report: &mut Report) -> Result<()> {
     // Two workloads: large files that do not compress, like model weights, and small files that do, like logs and
     // tables.
-    let (large, small, rounds) = match size {
-        Size::Small => (2, 1000, 3),
-        Size::Full => (16, 20_000, 5),
+    let (large, small) = match size {
+        Size::Small => (2, 1000),
+        Size::Full => (16, 20_000),
     };
     let folder = tempfile::Builder::new().prefix("bench-backup-").tempdir()?;
     let minio = Minio::start();
@@ -121,7 +162,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
             peer: &speed(&peer),
             peer_name: "restic",
             bar: Some(2.0),
-            note: format!("{version}; Fluvial also computes BLAKE3 digests and lists the source again at the end"),
+            note: format!("{version}; Fluvial also computes BLAKE3 digests"),
         })?;
         report.add(Case {
             area: AREA,
@@ -145,7 +186,7 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
         peer: &highest(&peaks.1),
         peer_name: "restic",
         bar: None,
-        note: "highest resident memory over all runs of this area".to_owned(),
+        note: "highest resident memory over all runs with these files".to_owned(),
     })
 }
 
@@ -189,7 +230,7 @@ impl Bench {
             Place::S3 => format!("s3:{}/{BUCKET}/{name}", self.minio.endpoint),
         };
         let command = |arguments: &[&str]| {
-            let mut command = Command::new("restic");
+            let mut command = Command::new(bed_bin(RESTIC));
             command.args(["--no-cache", "--repo", &uri]).args(arguments).env("RESTIC_PASSWORD", PASSWORD);
             command.env("AWS_ACCESS_KEY_ID", &self.minio.access_key).env("AWS_DEFAULT_REGION", Minio::REGION);
             command.env("AWS_SECRET_ACCESS_KEY", &self.minio.secret_key);

@@ -77,8 +77,8 @@ enum Area {
     Mount(mount::Arguments),
     /// The native cache against Alluxio, JuiceFS and mount programs, all run by Fluvial.
     Engines,
-    /// Backups of files to a disk and to S3 against restic.
-    Backup,
+    /// Backups and restores of large files and of real folders, against restic.
+    Backup(backup::Arguments),
     /// Time to bind Datasets in a Kubernetes cluster with thousands of nodes.
     Bind,
     /// Scheduling locality of 1,000 pods that read a dataset.
@@ -103,7 +103,7 @@ enum Area {
     Members(crowds::Arguments),
     /// One backup, in a process of its own.
     #[command(hide = true)]
-    BackupOnce(backup::Arguments),
+    BackupOnce(backup::Once),
     /// Runs one copy in a separate process, to measure its memory and CPU time.
     #[command(hide = true)]
     CopyOnce(copy_once::Arguments),
@@ -125,7 +125,7 @@ async fn run() -> Result<()> {
             Area::Wan(arguments) => wan::run(size, arguments, &mut report).await,
             Area::Mount(arguments) => mount::run(size, arguments, &mut report).await,
             Area::Engines => engines::run(size, &mut report),
-            Area::Backup => backup::run(size, &mut report).await,
+            Area::Backup(arguments) => Box::pin(backup::run(size, arguments, &mut report)).await,
             Area::Bind => bind::run(size, &mut report).await,
             Area::Place => place::run(size, &mut report).await,
             Area::Model => model::run(size, &mut report).await,

@@ -25,7 +25,7 @@ struct Series {
 }
 
 /// Runs a call on a blocking thread; when the runtime shuts down it counts as cancelled.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub async fn blocking<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, TransferError> + Send + 'static,
 ) -> Result<T, TransferError> {
     match SERIES.try_with(|series| series.dropped.is_cancelled()) {
@@ -47,7 +47,7 @@ pub(super) fn with_directory_of_series<T>(write: impl FnOnce(&mut OpenDirectory)
 
 /// Runs `series` on one blocking thread, which also executes the [`blocking`] calls that `series` makes. No further
 /// call begins once this future is dropped.
-pub(crate) async fn on_one_thread<T: Send + 'static>(
+pub async fn on_one_thread<T: Send + 'static>(
     series: impl Future<Output = Result<T, TransferError>> + Send + 'static,
 ) -> Result<T, TransferError> {
     let (runtime, dropped) = (Handle::current(), CancellationToken::new());

@@ -1,0 +1,160 @@
+//! A snapshot as a read-only storage backend, the source of a restore.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::manifest::RelativePath;
+use fluvial_macros::dyn_async;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::local::blocking;
+use fluvial_transfer::backend::readonly::Source;
+use fluvial_transfer::backend::{Capabilities, Detail, Found, Tag};
+use fluvial_transfer::records::listing::Listed;
+use rustic_core::repofile::BlobType;
+use tokio::sync::mpsc;
+
+use super::contents::{Chunk, Contents};
+use crate::BackupError;
+use crate::stop::Stop;
+use crate::tree::Indexed;
+
+/// The files of a snapshot that are restored.
+pub(super) struct SnapshotBackend(pub(super) Arc<Snapshot>);
+
+pub(super) struct Snapshot {
+    pub(super) name: String,
+    pub(super) repository: Arc<Indexed>,
+    /// Whether the repository is a directory of this machine.
+    pub(super) is_local: bool,
+    pub(super) contents: Contents,
+    /// The mode of the top directory. The root of a snapshot has none.
+    pub(super) top_mode: Option<u32>,
+    pub(super) stop: Stop,
+}
+
+impl Snapshot {
+    /// Converts an error, preferring the underlying storage error if one was recorded.
+    fn failed(&self, op: &'static str, path: &str, error: BackupError) -> TransferError {
+        match self.stop.take().unwrap_or(error) {
+            BackupError::Transfer(error) => error,
+            error => TransferError::Io {
+                op,
+                backend: self.name.clone(),
+                path: path.to_owned(),
+                source: std::io::Error::new(std::io::ErrorKind::InvalidData, error),
+            },
+        }
+    }
+
+    fn stat(&self, op: &'static str, path: &RelativePath) -> Result<Listed, TransferError> {
+        let missing = || TransferError::NotFound { op, backend: self.name.clone(), path: path.to_string() };
+        self.contents.listing.get(path)?.ok_or_else(missing)
+    }
+
+    fn read(&self, path: &RelativePath, tag: Option<&Tag>, offset: u64, length: u64) -> Result<Bytes, TransferError> {
+        let file = self.stat("read", path)?;
+        if tag.is_some_and(|tag| *tag != file.tag) {
+            return Err(TransferError::Changed { backend: self.name.clone(), path: path.to_string() });
+        }
+        let length = length.min(file.entry.totals().bytes.saturating_sub(offset)) as usize;
+        let mut data = Vec::with_capacity(length);
+        while data.len() < length {
+            let at = offset + data.len() as u64;
+            let chunk = self.contents.chunk_at(path, at)?;
+            let piece = self.read_chunk(chunk, at, length - data.len());
+            data.extend_from_slice(&piece.map_err(|error| self.failed("read", path.as_str(), error))?);
+        }
+        Ok(data.into())
+    }
+
+    /// Reads up to `most` bytes of a chunk, from the offset `at` in its file.
+    fn read_chunk(&self, chunk: Option<Chunk>, at: u64, most: usize) -> Result<Bytes, BackupError> {
+        let ends_early =
+            || BackupError::Damaged { backend: self.name.clone(), what: "its contents end early".to_owned() };
+        let chunk = chunk.ok_or_else(ends_early)?;
+        let from = (at - chunk.start) as usize;
+        let to = (from + most).min(chunk.length as usize);
+        // Only a chunk that two parts share is worth caching. The library's cache counts the bytes of blobs alone, and would
+        // hold millions of tiny ones.
+        let blob = if to - from == chunk.length as usize {
+            self.repository.cat_blob(BlobType::Data, &chunk.id)
+        } else {
+            chunk.id.parse().and_then(|id| self.repository.get_blob_cached(&id, BlobType::Data))
+        };
+        let blob = blob.map_err(|error| BackupError::library("read", &self.name, &error))?;
+        if blob.len() < to { Err(ends_early()) } else { Ok(blob.slice(from..to)) }
+    }
+}
+
+fn found(Listed { path, entry, tag, .. }: Listed) -> Found {
+    Found { path, entry, tag }
+}
+
+/// Converts the error of a copy from a snapshot in `repository`. Damage passes through the copy as an I/O error.
+pub(super) fn restore_error(error: TransferError, repository: String) -> BackupError {
+    if let TransferError::Io { path, source, .. } = &error
+        && let Some(BackupError::Damaged { what, .. }) = source.get_ref().and_then(|cause| cause.downcast_ref())
+    {
+        return BackupError::Damaged { backend: repository, what: format!("{path:?} cannot be restored: {what}") };
+    }
+    error.into()
+}
+
+#[dyn_async]
+impl Source for SnapshotBackend {
+    fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// A copy between local ends takes small files in batches, each on one thread.
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { is_local: self.0.is_local, ..Capabilities::TREE }
+    }
+
+    async fn probe(&self) -> Result<(), TransferError> {
+        Ok(())
+    }
+
+    async fn list(&self, _: Detail, sender: mpsc::Sender<Found>) -> Result<(), TransferError> {
+        let snapshot = self.0.clone();
+        blocking(move || {
+            let listing = &snapshot.contents.listing;
+            let mut page = listing.page(None)?;
+            while let Some(last) = page.last().map(|row| row.path.clone()) {
+                if page.into_iter().try_for_each(|row| sender.blocking_send(found(row))).is_err() {
+                    break;
+                }
+                page = listing.page(Some(&last))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns only the top directory's mode, because the listing includes the modes of all other directories.
+    async fn directory_mode(&self, path: &RelativePath) -> Result<Option<u32>, TransferError> {
+        Ok(if path.is_root() { self.0.top_mode } else { None })
+    }
+
+    async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
+        self.0.stat("stat", path).map(found)
+    }
+
+    async fn read(
+        &self,
+        path: &RelativePath,
+        tag: Option<&Tag>,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, TransferError> {
+        let snapshot = self.0.clone();
+        let path = path.clone();
+        let tag = tag.cloned();
+        let read = move || snapshot.read(&path, tag.as_ref(), offset, length);
+        if self.0.is_local {
+            return blocking(read).await;
+        }
+        // Reading from a bucket waits for the runtime, so it never happens on the caller's thread.
+        fluvial_runtime::spawn_blocking(read).await.unwrap_or(Err(TransferError::Cancelled { op: "read a snapshot" }))
+    }
+}

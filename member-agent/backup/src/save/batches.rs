@@ -1,0 +1,125 @@
+//! Divides a listing into batches, has several of them stored at once, and returns their entries in path order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use fluvial_base::file_report::FileReason;
+use fluvial_base::manifest::RelativePath;
+use fluvial_transfer::TransferError;
+use fluvial_transfer::backend::Detail;
+use fluvial_transfer::backend::local::on_one_thread;
+use fluvial_transfer::records::listing::{Listed, OpenMount};
+
+use super::contents::{Backup, LARGE_FILE_MEMORY, Stored, Task, store_batch};
+use super::parent::{Parent, ParentFile};
+use super::prefetch::{PART, Prefetch};
+use crate::BackupError;
+
+/// The batches that are stored at once, each on its own thread.
+const CONCURRENT_BATCHES: usize = 8;
+/// The entries of a batch. Those that need no request cost next to nothing.
+const MOST_ENTRIES: usize = 256;
+/// The requests of a batch. A local folder serves them one after another, and a server gets them all at once.
+const MOST_LOCAL_REQUESTS: usize = 64;
+const MOST_REMOTE_REQUESTS: usize = 8;
+
+pub(super) struct Batches<'a> {
+    backup: &'a Arc<Backup>,
+    mounts: &'a [OpenMount],
+    /// Whether the listing belongs to a fixed version, whose files must not change.
+    is_pinned: bool,
+    parent: Option<Parent>,
+    page: VecDeque<Listed>,
+    last: Option<RelativePath>,
+    running: VecDeque<Running>,
+    /// No further batch begins while the running ones may hold this many bytes.
+    memory: u64,
+}
+
+struct Running {
+    task: Task<Result<Result<Vec<Stored>, BackupError>, TransferError>>,
+    memory: u64,
+}
+
+impl<'a> Batches<'a> {
+    pub(super) fn new(
+        backup: &'a Arc<Backup>,
+        mounts: &'a [OpenMount],
+        is_pinned: bool,
+        parent: Option<Parent>,
+        memory: u64,
+    ) -> Self {
+        Self { backup, mounts, is_pinned, parent, page: VecDeque::new(), last: None, running: VecDeque::new(), memory }
+    }
+
+    /// The entries of the next batch; `None` after the last.
+    pub(super) fn next(&mut self) -> Result<Option<Vec<Stored>>, BackupError> {
+        while self.has_room()
+            && let Some(batch) = self.begin_batch()?
+        {
+            self.running.push_back(batch);
+        }
+        let Some(oldest) = self.running.pop_front() else { return Ok(None) };
+        let stored = self.backup.handle.block_on(self.backup.stop.unless_cancelled(oldest.task.wait()))??;
+        self.backup.stop.check()?;
+        stored.map(Some)
+    }
+
+    fn has_room(&self) -> bool {
+        self.running.len() < CONCURRENT_BATCHES
+            && self.running.iter().map(|batch| batch.memory).sum::<u64>() < self.memory
+    }
+
+    /// Begins to store the next entries; `None` if there are no more.
+    fn begin_batch(&mut self) -> Result<Option<Running>, BackupError> {
+        let are_local = self.mounts.iter().all(|mount| mount.backend.capabilities().is_local);
+        let most_requests = if are_local { MOST_LOCAL_REQUESTS } else { MOST_REMOTE_REQUESTS };
+        let mut batch = Vec::new();
+        let mut requests = 0;
+        let mut memory = 0;
+        while batch.len() < MOST_ENTRIES && requests < most_requests && memory < PART {
+            let Some(row) = self.next_row()? else { break };
+            let Some((entry, is_known)) = self.prepare(row)? else { continue };
+            let unread = if is_known { 0 } else { entry.row.entry.totals().bytes };
+            requests += usize::from(entry.needs_lookup || unread > 0);
+            memory += if unread > PART { LARGE_FILE_MEMORY } else { unread };
+            batch.push(entry);
+        }
+        if batch.is_empty() {
+            return Ok(None);
+        }
+        let backup = self.backup.clone();
+        let store = on_one_thread(async move { Ok(store_batch(&backup, batch).await) });
+        Ok(Some(Running { task: Task(self.backup.handle.spawn(store)), memory }))
+    }
+
+    fn next_row(&mut self) -> Result<Option<Listed>, TransferError> {
+        if self.page.is_empty() {
+            self.page = self.backup.listing.page(self.last.as_ref())?.into();
+            self.last = self.page.back().map(|row| row.path.clone()).or(self.last.take());
+        }
+        Ok(self.page.pop_front())
+    }
+
+    /// Returns an entry, and whether the parent snapshot seems to have its contents. `None` if the listing has found that it
+    /// cannot be read.
+    fn prepare(&mut self, row: Listed) -> Result<Option<(Prefetch, bool)>, BackupError> {
+        let Backup { listing, packer, .. } = &**self.backup;
+        let mount = self.mounts[row.mount].clone();
+        let needs_lookup = !self.is_pinned && mount.backend.source_detail() == Detail::Tags;
+        let parent = self.parent.as_mut().map(|parent| parent.seek(&row.path)).transpose()?.flatten();
+        // A repository that has lost chunks gets them back.
+        let parent = parent.filter(|parent| parent.content.iter().all(|chunk| packer.had(chunk)));
+        let is_known =
+            |parent: &ParentFile| parent.is_unchanged(&row) || (needs_lookup && parent.has_contents_of(&row));
+        let is_known = parent.as_ref().is_some_and(is_known);
+        if !row.entry.is_directory() {
+            match listing.reported(&row.path)? {
+                Some(FileReason::Unreadable | FileReason::Archived) if !is_known => return Ok(None),
+                Some(FileReason::Unsupported) | None => {}
+                Some(_) => listing.clear_report(&row.path)?,
+            }
+        }
+        Ok(Some((Prefetch { mount, row, parent, needs_lookup, is_pinned: self.is_pinned }, is_known)))
+    }
+}

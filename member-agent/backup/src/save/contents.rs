@@ -1,0 +1,261 @@
+//! Reads a batch of files, and stores their contents.
+//!
+//! One thread takes a small file from the source all the way into a pack, because handing it to another thread would cost
+//! more than that work. Only the chunks of large files go to other threads.
+
+use std::collections::VecDeque;
+use std::io::Read as _;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::manifest::{Digest, Entry};
+use fluvial_transfer::TransferError;
+use fluvial_transfer::records::listing::{Listed, Listing};
+use futures::future::join_all;
+use rustic_core::DataId;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use super::chunker::Chunker;
+use super::packer::Packer;
+use super::prefetch::{PART, Prefetch, file_problem, read_part};
+use crate::BackupError;
+use crate::catalog::CatalogFile;
+use crate::meter::Meter;
+use crate::stop::{CANCELLED, Stop};
+
+/// The parts of a large file that are read ahead.
+const PARTS_AHEAD: usize = 2;
+/// The chunks of a large file that other threads work on.
+const CHUNKS_IN_FLIGHT: usize = 3;
+/// The memory that a large file takes for all of those, with chunks of the usual size.
+pub(super) const LARGE_FILE_MEMORY: u64 = (PARTS_AHEAD as u64 + 2) * PART;
+/// How many times a large file is begun if it keeps changing.
+const ATTEMPTS: u32 = 3;
+
+/// What the threads of one backup share.
+pub(super) struct Backup {
+    pub(super) handle: Handle,
+    /// The listing of the entries to save, which also collects the report of failed files.
+    pub(super) listing: Listing,
+    pub(super) chunker: Chunker,
+    pub(super) packer: Packer,
+    pub(super) meter: Arc<Meter>,
+    pub(super) stop: Stop,
+}
+
+/// An entry of the snapshot, in the state in which it was read.
+pub(super) struct Stored {
+    /// The entry. A file has its digest.
+    pub(super) row: Listed,
+    pub(super) content: Vec<DataId>,
+    pub(super) change: Change,
+}
+
+/// How an entry compares with the parent snapshot.
+#[derive(Clone, Copy)]
+pub(super) enum Change {
+    New,
+    Changed,
+    Unchanged,
+}
+
+/// A task that is aborted when dropped.
+pub(super) struct Task<T>(pub(super) JoinHandle<T>);
+
+impl<T> Task<T> {
+    pub(super) async fn wait(mut self) -> Result<T, TransferError> {
+        (&mut self.0).await.map_err(|_| CANCELLED)
+    }
+}
+
+impl<T> Drop for Task<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Stores the entries of a batch. Those that fail are reported and left out. The caller must have a thread of its own.
+pub(super) async fn store_batch(backup: &Arc<Backup>, mut batch: Vec<Prefetch>) -> Result<Vec<Stored>, BackupError> {
+    let first_parts = join_all(batch.iter_mut().map(Prefetch::run)).await;
+    let mut stored = Vec::with_capacity(batch.len());
+    for (mut entry, first_part) in batch.into_iter().zip(first_parts) {
+        match store_entry(backup, &mut entry, first_part).await {
+            Ok((content, change)) => stored.push(Stored { row: entry.row, content, change }),
+            Err(BackupError::Transfer(error)) => {
+                let (reason, message) = file_problem(error, entry.is_pinned)?;
+                stored.extend(report(backup, entry.row, reason, message)?);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(stored)
+}
+
+/// Reports an entry that has failed. A directory is saved all the same, for the sake of what is in it.
+fn report(backup: &Backup, row: Listed, reason: FileReason, message: String) -> Result<Option<Stored>, TransferError> {
+    backup.listing.report(&ReportedFile::new(&row.path, reason, message))?;
+    let is_directory = row.entry.is_directory();
+    // The directory's mode is unknown, so use the most private one: a backup must never widen permissions.
+    let row = Listed { entry: Entry::Directory { mode: 0o700 }, ..row };
+    Ok(is_directory.then_some(Stored { row, content: Vec::new(), change: Change::New }))
+}
+
+/// Stores an entry, and gives a file its digest. A large file that changes meanwhile is begun again.
+async fn store_entry(
+    backup: &Arc<Backup>,
+    entry: &mut Prefetch,
+    mut first_part: Result<Option<Bytes>, TransferError>,
+) -> Result<(Vec<DataId>, Change), BackupError> {
+    let mut attempt = 1;
+    loop {
+        match store_state(backup, entry, first_part?).await {
+            Err(BackupError::Transfer(TransferError::Changed { .. })) if !entry.is_pinned && attempt < ATTEMPTS => {}
+            result => return result,
+        }
+        attempt += 1;
+        entry.needs_lookup = true;
+        first_part = entry.run().await;
+    }
+}
+
+/// Stores the state of an entry that its row describes.
+async fn store_state(
+    backup: &Arc<Backup>,
+    entry: &mut Prefetch,
+    first_part: Option<Bytes>,
+) -> Result<(Vec<DataId>, Change), BackupError> {
+    let Entry::File(mut file) = entry.row.entry else {
+        if !entry.row.entry.is_directory() {
+            backup.meter.file_done();
+        }
+        return Ok((Vec::new(), Change::New));
+    };
+    if let Some(parent) = entry.parent.take_if(|parent| parent.is_unchanged(&entry.row)) {
+        backup.meter.unchanged(file.size);
+        file.digest = parent.digest;
+        entry.row.entry = Entry::File(file);
+        return Ok((parent.content.into(), Change::Unchanged));
+    }
+
+    let first_part = first_part.unwrap_or_default();
+    let (content, digest) = if file.size <= PART {
+        backup.meter.read(file.size);
+        (store_bytes(backup, &first_part)?, Digest::of(&first_part))
+    } else {
+        Box::pin(store_large(backup, entry, first_part)).await?
+    };
+    if file.digest.replace(digest).is_some_and(|expected| expected != digest) {
+        return Err(TransferError::SourceDiffers { paths: vec![entry.row.path.clone()] }.into());
+    }
+    backup.meter.file_done();
+    entry.row.entry = Entry::File(file);
+    Ok((content, if entry.parent.is_some() { Change::Changed } else { Change::New }))
+}
+
+fn store_bytes(backup: &Backup, mut data: &[u8]) -> Result<Vec<DataId>, BackupError> {
+    let mut chunks = backup.chunker.begin();
+    let mut content = Vec::new();
+    while let Some(chunk) = chunks.next(&mut data) {
+        content.push(backup.packer.add_chunk(&chunk)?);
+    }
+    content.extend(chunks.finish().map(|chunk| backup.packer.add_chunk(&chunk)).transpose()?);
+    Ok(content)
+}
+
+/// Stores one of the snapshot's own files.
+pub(super) fn store_catalog_file(backup: &Backup, file: &CatalogFile) -> Result<Vec<DataId>, BackupError> {
+    let mut chunks = backup.chunker.begin();
+    let mut content = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        let length = (&file.contents).read(&mut buffer);
+        let length = length.map_err(|error| BackupError::file("read a catalog file", file.name.as_ref(), error))?;
+        if length == 0 {
+            break;
+        }
+        let mut data = &buffer[..length];
+        while let Some(chunk) = chunks.next(&mut data) {
+            content.push(backup.packer.add_chunk(&chunk)?);
+        }
+    }
+    content.extend(chunks.finish().map(|chunk| backup.packer.add_chunk(&chunk)).transpose()?);
+    Ok(content)
+}
+
+/// Stores a file of several parts. This thread finds the boundaries of its chunks, while others read ahead and store them.
+async fn store_large(
+    backup: &Arc<Backup>,
+    entry: &Prefetch,
+    first_part: Bytes,
+) -> Result<(Vec<DataId>, Digest), BackupError> {
+    let mut content = Content { backup, in_flight: VecDeque::new(), ids: Vec::new() };
+    let mut hasher = blake3::Hasher::new();
+    let read = read_large(entry, first_part, &mut hasher, &mut content).await;
+    // Other files may share the chunks that have been begun, so they must be stored even if this file has failed.
+    content.wait_for_all_but(0).await?;
+    if read.is_err() {
+        backup.meter.discard(hasher.count());
+    }
+    read.map(|()| (content.ids, Digest::from_bytes(*hasher.finalize().as_bytes())))
+}
+
+async fn read_large(
+    entry: &Prefetch,
+    first_part: Bytes,
+    hasher: &mut blake3::Hasher,
+    content: &mut Content<'_>,
+) -> Result<(), BackupError> {
+    let backup = content.backup;
+    let mut reads = (PART..entry.row.entry.totals().bytes).step_by(PART as usize).map(|offset| {
+        let mount = entry.mount.clone();
+        let row = entry.row.clone();
+        Task(backup.handle.spawn(async move { read_part(&mount, &row, offset).await }))
+    });
+    let mut ahead: VecDeque<_> = reads.by_ref().take(PARTS_AHEAD).collect();
+    let mut chunks = backup.chunker.begin();
+    let mut part = first_part;
+    loop {
+        backup.stop.check()?;
+        hasher.update(&part);
+        backup.meter.read(part.len() as u64);
+        let mut data = &*part;
+        while let Some(chunk) = chunks.next(&mut data) {
+            content.push(chunk).await?;
+        }
+        drop(part);
+        let Some(next) = ahead.pop_front() else { break };
+        ahead.extend(reads.next());
+        part = next.wait().await??;
+    }
+    match chunks.finish() {
+        Some(chunk) => content.push(chunk).await,
+        None => Ok(()),
+    }
+}
+
+/// The chunks of a large file, in their order.
+struct Content<'a> {
+    backup: &'a Arc<Backup>,
+    in_flight: VecDeque<Task<Result<DataId, BackupError>>>,
+    ids: Vec<DataId>,
+}
+
+impl Content<'_> {
+    async fn push(&mut self, chunk: Vec<u8>) -> Result<(), BackupError> {
+        self.wait_for_all_but(CHUNKS_IN_FLIGHT - 1).await?;
+        let backup = self.backup.clone();
+        self.in_flight.push_back(Task(self.backup.handle.spawn_blocking(move || backup.packer.add_chunk(&chunk))));
+        Ok(())
+    }
+
+    async fn wait_for_all_but(&mut self, count: usize) -> Result<(), BackupError> {
+        while self.in_flight.len() > count
+            && let Some(task) = self.in_flight.pop_front()
+        {
+            self.ids.push(task.wait().await??);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Writes packs in the background, and index files for those that are durable.
+//!
+//! Index files are written along the way, so that the next attempt of an interrupted backup finds its packs.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use fluvial_transfer::TransferError;
+use tokio::runtime::Handle;
+
+use super::pack::{IndexFile, IndexedPack, Pack};
+use crate::cipher::{Cipher, file_name};
+use crate::files::{Files, Folder, RepositoryPath};
+use crate::repository::Repository;
+use crate::stop::Stop;
+
+/// Concurrent writes of packs.
+pub(super) const WRITES: usize = 3;
+/// An index file is written once this many blobs wait for one, or after this time.
+const INDEX_BLOBS: usize = 50_000;
+const INDEX_INTERVAL: Duration = Duration::from_mins(1);
+
+pub(super) struct PackWriter {
+    files: Arc<Files>,
+    cipher: Cipher,
+    compression: Option<i32>,
+    stop: Stop,
+    handle: Handle,
+    state: Mutex<State>,
+    write_ended: Condvar,
+}
+
+struct State {
+    in_flight: usize,
+    is_closed: bool,
+    /// The durable packs that no index file names yet.
+    unindexed: Vec<IndexedPack>,
+    last_index: Instant,
+    /// The blobs that durable index files name.
+    indexed_blobs: usize,
+}
+
+/// One of the concurrent writes. It ends when it is dropped, also if the runtime drops it unstarted.
+struct Write(Arc<PackWriter>);
+
+impl Drop for Write {
+    fn drop(&mut self) {
+        self.0.state().in_flight -= 1;
+        self.0.write_ended.notify_all();
+    }
+}
+
+impl PackWriter {
+    pub(super) fn new(repository: &Repository, compression: Option<i32>, handle: Handle) -> Arc<Self> {
+        let state = State {
+            in_flight: 0,
+            is_closed: false,
+            unindexed: Vec::new(),
+            last_index: Instant::now(),
+            indexed_blobs: 0,
+        };
+        Arc::new(Self {
+            files: repository.files.clone(),
+            cipher: repository.cipher.clone(),
+            compression,
+            stop: repository.stop.clone(),
+            handle,
+            state: Mutex::new(state),
+            write_ended: Condvar::new(),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait_for_fewer_writes_than(&self, limit: usize) -> MutexGuard<'_, State> {
+        let state = self.write_ended.wait_while(self.state(), |state| state.in_flight >= limit);
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until a write may begin, and begins it. A failure stops the backup.
+    pub(super) fn begin(self: &Arc<Self>, pack: Pack) {
+        let mut state = self.wait_for_fewer_writes_than(WRITES);
+        if state.is_closed || self.stop.stopped() {
+            return;
+        }
+        state.in_flight += 1;
+        drop(state);
+        let write = Write(self.clone());
+        self.handle.spawn_blocking(move || {
+            let Write(writer) = &write;
+            if let Err(error) = writer.write(pack) {
+                writer.stop.fail(error.into());
+            }
+        });
+    }
+
+    fn write(&self, pack: Pack) -> Result<(), TransferError> {
+        let (bytes, entry) = pack.finish(&self.cipher);
+        self.files.write(RepositoryPath::In(Folder::Data, &entry.id), &[bytes.into()])?;
+        let mut state = self.state();
+        state.unindexed.push(entry);
+        let is_due = count_blobs(&state.unindexed) >= INDEX_BLOBS || state.last_index.elapsed() >= INDEX_INTERVAL;
+        drop(state);
+        if is_due { self.write_index() } else { Ok(()) }
+    }
+
+    fn write_index(&self) -> Result<(), TransferError> {
+        let mut state = self.state();
+        let index = IndexFile { packs: std::mem::take(&mut state.unindexed) };
+        state.last_index = Instant::now();
+        drop(state);
+        // If the backup has lost its lock, a prune may have deleted these packs.
+        if index.packs.is_empty() || self.stop.stopped() {
+            return Ok(());
+        }
+        let encrypted = self.cipher.encrypt_json(&index, self.compression);
+        self.files.write(RepositoryPath::In(Folder::Index, &file_name(&encrypted)), &[encrypted.into()])?;
+        self.state().indexed_blobs += count_blobs(&index.packs);
+        Ok(())
+    }
+
+    /// Waits for the writes, and indexes their packs. Nothing is written afterwards, so the lock may then be released.
+    /// Returns the number of blobs that are durable and indexed.
+    pub(super) fn close(&self) -> Result<usize, TransferError> {
+        self.state().is_closed = true;
+        drop(self.wait_for_fewer_writes_than(1));
+        self.write_index()?;
+        Ok(self.state().indexed_blobs)
+    }
+}
+
+fn count_blobs(packs: &[IndexedPack]) -> usize {
+    packs.iter().map(|pack| pack.blobs.len()).sum()
+}

@@ -1,0 +1,68 @@
+//! Snapshots that no honest program writes. They need the packer, so they cannot be integration tests.
+
+use std::fs;
+
+use fluvial_transfer::{CopyContext, Journal, Location, Progress};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::{Restore, restore};
+
+/// Writes a snapshot whose root has the nodes that `make` returns. `make` gets a function that stores a directory.
+fn write_snapshot(target: &Target, handle: &Handle, make: impl Fn(&dyn Fn(Value) -> TreeId) -> Value) -> String {
+    let repository = Repository::open(target, handle, CancellationToken::new()).unwrap();
+    let packer = Packer::new(&repository, repository.indexed().unwrap(), 1 << 20, handle.clone()).unwrap();
+    let store = |nodes| packer.add_tree(json!({ "nodes": nodes }).to_string().as_bytes()).unwrap();
+    let mut snapshot = SnapshotOptions::default().to_snapshot().unwrap();
+    snapshot.tree = store(make(&store));
+    packer.close(&mut SnapshotSummary::default()).unwrap();
+    summarize(&repository.commit(snapshot).unwrap()).id
+}
+
+// Promise: backups/links
+#[test]
+fn a_restore_writes_nothing_through_a_link_of_a_crafted_snapshot() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| Location::new(format!("file://{}", folder.path().join(name).display()));
+    let outside = folder.path().join("outside");
+    fs::create_dir(&outside).unwrap();
+    let target = Target { location: at("repository"), password: "secret".into(), untrimmed_password: None };
+    Repository::create(&target, runtime.handle(), CancellationToken::new()).unwrap();
+    let blocks = BlockStore::open(folder.path().join("blocks")).unwrap();
+    let journal = Journal::open(folder.path().join("journal")).unwrap();
+    let link = json!({ "name": "a", "type": "symlink", "linktarget": outside });
+    let file = |name: &str| json!({ "name": name, "type": "file", "content": [] });
+
+    for case in ["honest", "directory-of-the-same-name", "link-with-subtree", "slash", "dots"] {
+        let snapshot = write_snapshot(&target, runtime.handle(), |store| match case {
+            "honest" => json!([link, file("b")]),
+            "directory-of-the-same-name" => {
+                json!([link, { "name": "a", "type": "dir", "subtree": store(json!([file("x")])) }])
+            }
+            "link-with-subtree" => {
+                json!([{ "name": "a", "type": "symlink", "linktarget": outside, "subtree": store(json!([file("x")])) }])
+            }
+            "slash" => json!([link, file("a/x")]),
+            _ => json!([file("../outside/x")]),
+        });
+        let job = Restore {
+            id: case.to_owned(),
+            repository: target.clone(),
+            snapshot,
+            dataset: Dataset { namespace: "team".to_owned(), name: "set".to_owned() },
+            namespaces: None,
+            incarnations: [].into(),
+            paths: Vec::new(),
+            target: at(case),
+            streams: 4,
+            memory: None,
+        };
+        let progress = tokio::sync::watch::Sender::new(Progress::default());
+        let context = CopyContext::new(journal.clone(), blocks.clone(), progress, CancellationToken::new());
+        let restored = runtime.block_on(restore(job, context));
+        assert_eq!(restored.is_ok(), case == "honest", "{case}: {restored:?}");
+        assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "{case}");
+    }
+    assert_eq!(fs::read_link(folder.path().join("honest/a")).unwrap(), outside);
+}
