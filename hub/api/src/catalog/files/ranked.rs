@@ -26,6 +26,8 @@ const DEFAULT_LIMIT: u16 = 50;
 const SPARE_CANDIDATES: usize = 100;
 /// The first search for files looks only at this many pages of manifests, which is enough for a common word.
 const FIRST_PAGES: usize = 500;
+/// How many missing manifests a search names.
+const MOST_WARNINGS: usize = 5;
 
 pub(in crate::catalog) fn run(access: &FileAccess, request: &Request) -> Result<Results, Failure> {
     let reading = &access.reading()?;
@@ -130,7 +132,7 @@ impl Searcher<'_> {
         for page_limit in [Some(FIRST_PAGES), None] {
             let (search, is_partial) = Search::for_words(self.reading, self.conditions(), &query, is_path, page_limit)?;
             rows = self.collect(search, |row| quality(row).is_some(), warnings)?;
-            if !is_partial || rows.len() > self.limit || !warnings.is_empty() {
+            if !is_partial || rows.len() > self.limit || self.reading.check_deadline().is_err() {
                 break;
             }
         }
@@ -171,11 +173,13 @@ impl Searcher<'_> {
                 }
                 // One dataset's lost manifest must not hide the hits among all others.
                 Err(Failure::Query(QueryError::Manifest { version, dataset, .. })) => {
-                    warnings.push(format!(
+                    let warning = format!(
                         "not all files were searched, because the list of files of {version} is missing: start the agents \
                          that have it, or run `fluvial dataset rescan {dataset}`"
-                    ));
-                    break;
+                    );
+                    if warnings.len() < MOST_WARNINGS && !warnings.contains(&warning) {
+                        warnings.push(warning);
+                    }
                 }
                 Err(failure) => return Err(failure),
             }

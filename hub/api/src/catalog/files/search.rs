@@ -134,6 +134,10 @@ impl Scan for Search {
             } else {
                 return Ok(None);
             };
+            if found.is_err() {
+                // A caller that goes on gets the rows of the next version.
+                self.stack.clear();
+            }
             if let Some((path, entry)) = found.map_err(|error| self.reading.unreadable(&version, &error))? {
                 self.version = Some(Arc::clone(&version));
                 return Ok(Some(FileRow { version, path, entry }));

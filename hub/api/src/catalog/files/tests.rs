@@ -310,6 +310,19 @@ async fn a_missing_manifest_is_an_error_that_names_the_dataset() {
 }
 
 #[tokio::test]
+async fn a_search_goes_on_after_a_missing_manifest() {
+    let mut fleet = Fleet::start().await;
+    fleet.push("lost", &files(&[("photo", 1)]), true).await;
+    fleet.blocks.lock().unwrap().clear();
+    fleet.push("after", &files(&[("photo", 2)]), true).await;
+    fleet.push("next", &files(&[("photo", 3)]), true).await;
+    let request = fluvial_kinds::search::Request { text: "photo".into(), ..Default::default() };
+    let results = fleet.engine.search(request, "ann", RowFilter::All).await.unwrap();
+    assert_eq!(Vec::from_iter(results.files.iter().map(|file| &*file.dataset)), ["after", "next"]);
+    assert!(matches!(&results.warnings[..], [only] if only.contains("n/lost@1")), "{:?}", results.warnings);
+}
+
+#[tokio::test]
 async fn a_scan_without_matches_ends_at_the_time_limit() {
     let mut fleet = Fleet::start().await;
     fleet.push("a", &files(&[("x", 1)]), true).await;
