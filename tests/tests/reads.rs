@@ -285,7 +285,9 @@ fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     run("sync set --to mirror --wait").unwrap();
     // No copy has version 2, but its unchanged files are read from the source.
     assert_eq!(["null", "v1", "2", "9"].map(|version| s3.head_version("set/link", version)), [200, 200, 200, 404]);
-    run("dataset cat set@2:new").unwrap_err();
+    assert_eq!(s3.get("set@2/link").unwrap(), b"other");
+    let refusal = run("dataset cat set@2:new").unwrap_err();
+    assert!(refusal.contains("version 2"), "{refusal}");
     assert!(run("dataset ls set@v2").unwrap_err().contains("no version \"v2\""));
 }
 
