@@ -80,6 +80,7 @@ mod state;
 pub(crate) mod storage;
 mod tokens;
 mod tree;
+mod turns;
 mod upload;
 mod versions;
 mod wrong_files;

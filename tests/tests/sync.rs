@@ -16,6 +16,7 @@ mod owners;
 mod ownership;
 mod protect;
 mod protection;
+mod races;
 mod registered;
 mod restore_points;
 mod rules;

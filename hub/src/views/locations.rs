@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::http::{Extensions, Method};
+use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json, Router};
 use fluvial_model::access::ActionTarget;
@@ -92,14 +92,18 @@ async fn answer(
     let deadline = Instant::now() + PATIENCE;
     let mut backoff = BACKOFF;
     loop {
-        // Each command must see the objects and the sync of the one before it.
-        let turn = if command.request.dry_run { None } else { Some(state.locations.lock().await) };
+        // Each command of a namespace must see the objects and the sync of the one before it.
+        let turn = if command.request.dry_run { None } else { Some(state.locations.take(namespace).await) };
         let known = Box::pin(known::load(state, api, namespace, &command.request, &uris)).await?;
         let may_wait = Instant::now() < deadline;
         match locations::plan(&command.inputs(&known)) {
             Err(refusal) if refusal.is_temporary && may_wait => {}
             Err(refusal) => return Err(refused(refusal.message)),
-            Ok(plan) => return Box::pin(carry_out(state, api, &command, &known, &plan)).await,
+            Ok(plan) => match Box::pin(carry_out(state, api, &command, &known, &plan)).await {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Overtaken(_)) if may_wait => {}
+                Err(Failure::Overtaken(error) | Failure::Other(error)) => return Err(error),
+            },
         }
         drop(turn);
         tokio::time::sleep(backoff.next_delay()).await;
@@ -127,13 +131,33 @@ async fn read(state: &ViewsState, command: &Command) -> Result<LocationAnswer, A
     Ok(answer)
 }
 
+/// Why a plan was not carried out.
+enum Failure {
+    /// A command at another hub, or of another namespace, has taken a name or changed an object. A new plan will see that.
+    Overtaken(ApiError),
+    Other(ApiError),
+}
+
+impl Failure {
+    /// Classifies the error of writing a plan's datasets, Storages and Secrets.
+    fn of_objects(error: ApiError) -> Self {
+        if error.code() == StatusCode::CONFLICT { Self::Overtaken(error) } else { Self::Other(error) }
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::Other(error)
+    }
+}
+
 async fn carry_out(
     state: &ViewsState,
     api: &Api,
     command: &Command,
     known: &Known,
     plan: &Plan,
-) -> Result<LocationAnswer, ApiError> {
+) -> Result<LocationAnswer, Failure> {
     let Command { request, caller, .. } = command;
     let namespace = &caller.namespace;
     let inputs = command.inputs(known);
@@ -154,7 +178,7 @@ async fn carry_out(
         // They say that its dataset and Storages do not exist yet.
         api.take_warnings();
     }
-    Box::pin(apply::check(api, namespace, known, plan)).await?;
+    Box::pin(apply::check(api, namespace, known, plan)).await.map_err(Failure::of_objects)?;
     if request.rule.is_some() {
         Box::pin(rule::plan(state, api, namespace, request, &plan.resolved, &mut answer)).await?;
         if answer.rule_plan.as_ref().is_none_or(|plan| plan.keep_seconds > 0) {
@@ -166,7 +190,7 @@ async fn carry_out(
             Box::pin(preview::sync(state, operation, &plan.resolved, &mut answer)).await?;
         }
     } else {
-        Box::pin(apply::store(state, api, known, plan)).await?;
+        Box::pin(apply::store(state, api, known, plan)).await.map_err(Failure::of_objects)?;
         answer.existed = twin.is_some();
         answer.sync = match object {
             Some(object) if twin.is_none() => {

@@ -43,8 +43,8 @@ pub struct ViewsState {
     pub(super) audit: AuditBuffer,
     /// Allows only one export of the catalog at a time.
     pub(super) exports: Arc<Semaphore>,
-    /// Held while a command on locations is planned and stored.
-    pub(super) locations: Arc<tokio::sync::Mutex<()>>,
+    /// A command on locations has its namespace's turn while it is planned and stored.
+    pub(super) locations: Arc<super::turns::NamespaceTurns>,
     pub(super) wrong_files: Arc<WrongFiles>,
 }
 

@@ -66,7 +66,6 @@ impl<'a> Write<'a> {
         }
     }
 
-    /// The Secret comes first, so that no agent gets an object without its keys.
     async fn store(&self, api: &Api) -> Result<(), ApiError> {
         let Some(secret) = self.secret else { return self.send(api, "").await.map(drop) };
         let all = collection(&Secret::INFO, &secret.namespace);
@@ -83,24 +82,31 @@ impl<'a> Write<'a> {
             }
             return Ok(());
         }
+        if is_own == Some(false) {
+            return Err(ApiError::BadRequest(format!(
+                "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",
+                secret.name, secret.namespace
+            )));
+        }
+
+        // The Secret comes first, so that no agent gets an object without its keys. But a Secret that exists before its object
+        // may be that of another command, which has chosen the same name. Only the one that creates the object may replace it.
+        let is_contested = self.is_new && stored.is_some();
+        let created = if is_contested { Some(self.send(api, "").await?) } else { None };
         let mut wanted = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "Opaque", "stringData": secret.values,
             "metadata": { "name": secret.name, "labels": { OPTIONS_OF: secret.owner } },
         });
-        match stored {
-            None => api.call(Method::POST, &all, Some(&wanted)).await?,
-            Some(stored) if is_own == Some(true) => {
-                wanted["metadata"]["resourceVersion"] = stored["metadata"]["resourceVersion"].clone();
-                api.call(Method::PUT, &path, Some(&wanted)).await?
-            }
-            Some(_) => {
-                return Err(ApiError::BadRequest(format!(
-                    "secret \"{}\" in namespace \"{}\" conflicts with these options: delete or rename it",
-                    secret.name, secret.namespace
-                )));
-            }
+        if let Some(stored) = stored {
+            wanted["metadata"]["resourceVersion"] = stored["metadata"]["resourceVersion"].clone();
+            api.call(Method::PUT, &path, Some(&wanted)).await?;
+        } else {
+            api.call(Method::POST, &all, Some(&wanted)).await?;
+        }
+        let owner = match created {
+            Some(created) => created,
+            None => self.send(api, "").await?,
         };
-        let owner = self.send(api, "").await?;
         let reference = json!({
             "apiVersion": owner["apiVersion"], "kind": owner["kind"],
             "name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"],

@@ -23,9 +23,12 @@ use crate::views::state::ViewsState;
 
 #[derive(Deserialize)]
 struct Row {
+    #[serde(default)]
+    namespace: String,
     name: String,
     #[serde(default)]
     copies: u64,
+    target: Option<String>,
 }
 
 fn quoted(text: &str) -> String {
@@ -68,6 +71,32 @@ fn datasets_near(namespace: &str, uri: &Uri) -> String {
     )
 }
 
+/// The migrations that are running or will run again: all of the namespace, and one of the others for each set of targets,
+/// since those only show that a Storage is in use. The catalog finds them, so that the fleet's history is not read.
+async fn active_operations(state: &ViewsState, namespace: &str) -> Result<Vec<DataMigrate>, ApiError> {
+    let is_active = |operation: &DataMigrate| {
+        let repeats = operation.repetition().is_some() && !operation.is_cancelled();
+        (repeats || !operation.phase().is_final()) && !operation.spec.common.dry_run
+    };
+    // After a linearizable read, the catalog has every acknowledged write.
+    state.objects.store.get("/registry", Consistency::Linearizable).await?;
+    let sql = "select namespace, name, target from operations where kind = 'DataMigrate' \
+               and (recurring = 1 or phase not in ('Complete', 'Failed', 'Cancelled')) order by namespace, name";
+    let mut operations = Vec::new();
+    let mut seen_targets = BTreeSet::new();
+    for row in rows(state, sql).await? {
+        let is_own = row.namespace == namespace;
+        if !is_own && seen_targets.contains(&row.target) {
+            continue;
+        }
+        let stored = state.objects.get::<DataMigrate>(&row.namespace, &row.name, Consistency::Stale).await?;
+        let Some(operation) = stored.map(|stored| stored.object).filter(is_active) else { continue };
+        seen_targets.insert(row.target);
+        operations.push(operation);
+    }
+    Ok(operations)
+}
+
 pub(super) async fn load(
     state: &ViewsState,
     api: &Api,
@@ -77,11 +106,7 @@ pub(super) async fn load(
 ) -> Result<Known, ApiError> {
     let objects = &state.objects;
     // Operations come first: one that ends meanwhile has then recorded its copy in the dataset that is read later.
-    let is_active = |operation: &DataMigrate| {
-        let repeats = operation.repetition().is_some() && !operation.is_cancelled();
-        (repeats || !operation.phase().is_final()) && !operation.spec.common.dry_run
-    };
-    let operations = select(objects, &DataMigrate::INFO.prefix(), is_active).await?;
+    let operations = active_operations(state, namespace).await?;
     let grants = fluvial_hub_core::grants::load(objects).await?;
     let sees_all = |info| api.authorize(Verb::List, info, "", "").is_ok();
     let sees_clusters = sees_all(&Cluster::INFO);

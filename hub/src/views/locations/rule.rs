@@ -22,8 +22,8 @@ use crate::views::state::ViewsState;
 
 /// How often a write is tried. It conflicts whenever the planner has updated the rule's status meanwhile.
 const ATTEMPTS: usize = 8;
-/// How long a real run compares its targets before it stores the rule. Other commands wait meanwhile, and the rule's
-/// first syncs refuse the same things.
+/// How long a real run compares its targets before it stores the rule. The namespace's other commands wait meanwhile,
+/// and the rule's first syncs refuse the same things.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks the rule before anything is stored, and adds its plan to the answer.
