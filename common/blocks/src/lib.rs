@@ -37,6 +37,8 @@ const SALVAGED: &str = "salvaged.db";
 /// The file that tests for space after an I/O error. It is larger than any single write of SQLite.
 const SPACE_PROBE: &str = "space-probe";
 const SPACE_PROBE_BYTES: usize = 128 << 10;
+/// A salvage leaves this much of the disk free, or a quarter of a small disk. A hub's store shares the disk.
+const SALVAGE_RESERVE: u64 = 1 << 30;
 const MOST_IDLE_READERS: usize = 4;
 const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -67,6 +69,14 @@ pub struct BlockDatabase {
     readers: Mutex<Vec<Opened>>,
     writer: Mutex<Option<Opened>>,
     damage: AtomicU64,
+    /// Measures how many bytes a salvage may take in a directory.
+    room: fn(&Path) -> io::Result<u64>,
+}
+
+fn room_on_disk(directory: &Path) -> io::Result<u64> {
+    let disk = nix::sys::statvfs::statvfs(directory)?;
+    let reserve = (disk.blocks().saturating_mul(disk.fragment_size()) / 4).min(SALVAGE_RESERVE);
+    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()).saturating_sub(reserve))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -81,7 +91,7 @@ impl BlockDatabase {
     pub fn open(directory: &Path, access: Access) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let (repairing, readers, writer, damage) = Default::default();
-        Ok(Self { directory: directory.to_owned(), access, repairing, readers, writer, damage })
+        Ok(Self { directory: directory.to_owned(), access, repairing, readers, writer, damage, room: room_on_disk })
     }
 
     #[must_use]
@@ -111,9 +121,17 @@ impl BlockDatabase {
         }
         match files::read(&self.directory, hash)? {
             Some(data) => Ok(Some(Stored { data, used: clock::for_records() })),
-            // The file may have been taken over meanwhile.
+            None if let Some(block) = self.find_unsalvaged(hash) => Ok(Some(block)),
+            // The block may have been moved into the database meanwhile.
             None => Ok(find()?.block),
         }
+    }
+
+    /// Looks for a block in a damaged database that waits for room to be salvaged.
+    fn find_unsalvaged(&self, hash: &BlockHash) -> Option<Stored> {
+        let _no_repair = self.repairing.read().unwrap_or_else(PoisonError::into_inner);
+        let damaged = self.directory.join(DAMAGED).exists().then(|| self.connect(DAMAGED, OpenFlags::empty()))?.ok()?;
+        table::find(&damaged, hash).ok()?.block
     }
 
     /// Stores blocks in one transaction, and touches those that exist. The new ones count towards the bytes of `owner`.
@@ -168,15 +186,28 @@ impl BlockDatabase {
         self.read(|connection| table::bytes_of(connection, owner))
     }
 
+    /// Counts those of the blocks that have no owner towards the bytes of `owner`.
+    pub fn adopt(&self, hashes: &[BlockHash], owner: &str) -> io::Result<()> {
+        hashes
+            .chunks(BATCH_BLOCKS)
+            .try_for_each(|hashes| self.write(&|connection| table::adopt(connection, hashes, owner)))
+    }
+
+    /// Stops counting the blocks without an owner, so that [`Self::bytes_of`] shows whether more such blocks arrive. They can
+    /// still be adopted.
+    pub fn forget_unowned(&self) -> io::Result<()> {
+        self.write(&|connection| table::forget_unowned(connection))
+    }
+
     /// Moves the blocks that an earlier release has left in files into the database, and finishes a repair that was
-    /// interrupted. Returns the number of files. An interruption loses nothing.
+    /// interrupted or lacked room. Returns the number of files. An interruption loses nothing.
     ///
     /// # Errors
     /// If the disk fails.
     pub fn take_over(&self) -> io::Result<usize> {
         if self.directory.join(DAMAGED).exists() {
             let _alone = self.repairing.write().unwrap_or_else(PoisonError::into_inner);
-            self.salvage()?;
+            self.salvage(DAMAGED)?;
         }
         files::move_all(&self.directory, &|blocks| self.put(blocks, ""))
     }
@@ -252,8 +283,10 @@ impl BlockDatabase {
             self.damage.fetch_add(1, Ordering::Relaxed);
             lock(&self.readers).clear();
             *lock(&self.writer) = None;
-            self.rename(FILE, DAMAGED)?;
-            self.salvage()?;
+            // An earlier damaged database may still wait for room, and has far more blocks than this one.
+            let name = if self.directory.join(DAMAGED).exists() { SALVAGED } else { DAMAGED };
+            self.rename(FILE, name)?;
+            self.salvage(name)?;
         }
         drop(alone);
         attempt().1.map_err(|error| self.failure(&error))
@@ -273,14 +306,28 @@ impl BlockDatabase {
     }
 
     /// Copies the readable blocks of the damaged database. Its file is kept, since other tools may recover more.
-    fn salvage(&self) -> io::Result<()> {
+    /// Nothing is copied while the disk lacks room for a second copy.
+    fn salvage(&self, name: &str) -> io::Result<()> {
+        let size = |name: &str| fs::metadata(self.directory.join(name)).map_or(0, |file| file.len());
+        // An interrupted salvage has already copied a part.
+        let missing = size(name).saturating_sub(size(FILE)).saturating_sub((self.room)(&self.directory)?);
+        if missing > 0 {
+            tracing::warn!(
+                "{} cannot be salvaged until its disk has {} MiB more free space; blocks are read from it meanwhile",
+                self.directory.join(name).display(),
+                missing.div_ceil(1 << 20)
+            );
+            return Ok(());
+        }
         let put = |blocks: &[Vec<u8>]| {
             let blocks: Vec<&[u8]> = blocks.iter().map(Vec::as_slice).collect();
             self.try_write(&|connection| table::put(connection, &blocks, "", clock::for_records()))
         };
-        let copied = self.connect(DAMAGED, OpenFlags::empty()).and_then(|damaged| salvage::copy(&damaged, &put));
+        let copied = self.connect(name, OpenFlags::empty()).and_then(|damaged| salvage::copy(&damaged, &put));
         let blocks = copied.map_err(|error| self.failure(&error))?;
-        self.rename(DAMAGED, SALVAGED)?;
+        if name == DAMAGED {
+            self.rename(DAMAGED, SALVAGED)?;
+        }
         tracing::warn!(
             blocks,
             "salvaged manifest blocks; lost ones are fetched or scanned again, and you may then delete {}",

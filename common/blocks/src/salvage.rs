@@ -46,8 +46,9 @@ pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>)
 }
 
 fn next_row(damaged: &Connection, after: i64) -> Result<Option<(i64, Vec<u8>)>> {
+    // With `>`, SQLite would first seek the row `after`, and the first row behind a damaged page could never be read.
     let mut statement =
-        damaged.prepare_cached("SELECT rowid, data FROM blocks WHERE rowid > ? ORDER BY rowid LIMIT 1")?;
-    let mut rows = statement.query([after])?;
+        damaged.prepare_cached("SELECT rowid, data FROM blocks WHERE rowid >= ? ORDER BY rowid LIMIT 1")?;
+    let mut rows = statement.query([after + 1])?;
     rows.next()?.map(|row| Ok((row.get(0)?, table::data(row, 1)?.to_vec()))).transpose()
 }

@@ -100,10 +100,35 @@ fn row_bytes(data: &[u8]) -> i64 {
     i64::try_from(data.len()).unwrap_or_default() + ROW_BYTES
 }
 
+fn owner_id(connection: &Connection, owner: &str) -> Result<i64> {
+    connection.execute("INSERT OR IGNORE INTO owners (name, bytes) VALUES (?, 0)", [owner])?;
+    connection.query_row("SELECT id FROM owners WHERE name = ?", [owner], |row| row.get(0))
+}
+
+pub(crate) fn adopt(connection: &mut Connection, hashes: &[BlockHash], owner: &str) -> Result<()> {
+    const UNOWNED: &str = "SELECT blocks.id, owner, length(data) FROM blocks JOIN owners ON owners.id = owner
+                           WHERE prefix = ? AND coalesce(name, '') = ''";
+    let transaction = begin(connection, false)?;
+    let owner = owner_id(&transaction, owner)?;
+    for hash in hashes {
+        let row =
+            transaction.prepare_cached(UNOWNED)?.query_row([prefix(hash)], |row| <(i64, i64, i64)>::try_from(row));
+        let Some((id, nobody, length)) = row.optional()? else { continue };
+        transaction.prepare_cached("UPDATE blocks SET owner = ? WHERE id = ?")?.execute([owner, id])?;
+        count_bytes(&transaction, nobody, -(length + ROW_BYTES))?;
+        count_bytes(&transaction, owner, length + ROW_BYTES)?;
+    }
+    transaction.commit()
+}
+
+/// Blocks without an owner count for the empty name. Taking that name away starts a new count, and changes no block.
+pub(crate) fn forget_unowned(connection: &Connection) -> Result<()> {
+    connection.execute("UPDATE owners SET name = NULL WHERE name = ''", []).map(drop)
+}
+
 pub(crate) fn put(connection: &mut Connection, blocks: &[&[u8]], owner: &str, now: SystemTime) -> Result<()> {
     let transaction = begin(connection, true)?;
-    transaction.execute("INSERT OR IGNORE INTO owners (name, bytes) VALUES (?, 0)", [owner])?;
-    let owner: i64 = transaction.query_row("SELECT id FROM owners WHERE name = ?", [owner], |row| row.get(0))?;
+    let owner = owner_id(&transaction, owner)?;
     let mut added = 0;
     for block in blocks {
         let hash = BlockHash::of(block);

@@ -108,6 +108,33 @@ fn damage_anywhere_loses_at_most_some_blocks_and_they_can_be_put_again() {
     assert_eq!(after(&intact[1..]), 0);
 }
 
+// Promise: hubs/salvage
+#[test]
+fn a_damaged_database_is_read_in_place_until_there_is_room_to_salvage_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let all = blocks(2000);
+    let open = || BlockDatabase::open(folder.path(), Access::Exclusive).unwrap();
+    open().put(&all, "a").unwrap();
+    let mut bytes = fs::read(folder.path().join(FILE)).unwrap();
+    let page = bytes.windows(11).position(|window| window == b"block 1000 ").unwrap() / 4096;
+    bytes[page * 4096] = 0;
+    fs::write(folder.path().join(FILE), &bytes).unwrap();
+
+    let full = BlockDatabase { room: |_| Ok(1000), ..open() };
+    let left = present(&full, &all);
+    assert!((1900..2000).contains(&left), "{left}");
+    full.take_over().unwrap();
+    full.put(&[b"new"], "a").unwrap();
+    assert_eq!(full.remove(&[BlockHash::of(b"new")], SystemTime::now() + Duration::from_secs(60)).unwrap(), 1);
+    drop(full);
+    assert_eq!(names(folder.path()), [FILE, DAMAGED]);
+    assert!(fs::metadata(folder.path().join(FILE)).unwrap().len() < 50_000);
+
+    open().take_over().unwrap();
+    assert_eq!(names(folder.path()), [FILE, SALVAGED]);
+    assert!(present(&open(), &all) >= left);
+}
+
 #[test]
 fn an_io_error_counts_as_full_if_no_other_file_fits_either() {
     let directory = tempfile::tempdir().unwrap();

@@ -7,6 +7,7 @@
 mod local;
 mod lost;
 pub mod maintenance;
+mod owners;
 pub mod repair;
 mod sweep;
 
@@ -323,7 +324,10 @@ impl Blocks {
     /// Fetches the missing blocks of the stored roots, and deletes the blocks that nothing needs. Returns the number
     /// deleted.
     async fn sweep(&self, roots: sweep::Roots) -> Result<usize, BlockError> {
-        self.take_over().await?;
+        // On a full disk this fails, and the sweep is needed most.
+        if let Err(error) = self.take_over().await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot move manifest blocks");
+        }
         self.fetch_missing(roots.stored.clone(), "", Ask::Hubs).await?;
         self.blocking(move |store| Ok(sweep::sweep(&store.local, roots)?)).await
     }

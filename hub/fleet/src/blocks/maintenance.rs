@@ -26,7 +26,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::sweep::{DROPPED_GRACE_PERIOD, GRACE_PERIOD, Roots, SHORT_GRACE_PERIOD, is_older};
-use super::{BlockError, Blocks};
+use super::{BlockError, Blocks, owners};
 
 /// Interval between sweeps, each of which reads every block, and the delay before the first.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -113,6 +113,7 @@ pub fn run_maintenance(blocks: Blocks, objects: Objects) -> BoxFuture<'static, (
             keep_following(&objects, DataMigrate::INFO.prefix(), None, &dropped),
             keep_following(&objects, REPORTS.to_owned(), None, &dropped),
             keep_sweeping(&blocks, &objects, &dropped),
+            keep_adopting(&blocks, &objects),
         );
     })
 }
@@ -148,6 +149,38 @@ async fn follow(
             }
         }
     }
+}
+
+/// Gives blocks to their namespaces whenever some without an owner have arrived.
+async fn keep_adopting(blocks: &Blocks, objects: &Objects) {
+    loop {
+        let started = Instant::now();
+        if let Err(error) = adopt_unowned(blocks, objects).await {
+            tracing::debug!(error = &error as &dyn std::error::Error, "failed to find the owners of manifest blocks");
+        }
+        tokio::time::sleep((started.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, POLL_INTERVAL)).await;
+    }
+}
+
+async fn adopt_unowned(blocks: &Blocks, objects: &Objects) -> Result<(), MaintenanceError> {
+    if !blocks.blocking(|store| Ok(owners::has_unowned(&store.local)?)).await? {
+        return Ok(());
+    }
+    let prefix = Dataset::INFO.prefix();
+    let mut roots = owners::RootsByNamespace::new();
+    visit_all(&*objects.store, &prefix, Consistency::Linearizable, |page| {
+        for dataset in page {
+            let Some((namespace, _)) = dataset.key.strip_prefix(&prefix).and_then(|key| key.split_once('/')) else {
+                continue;
+            };
+            roots
+                .entry(namespace.to_owned())
+                .or_default()
+                .extend(roots_in(&dataset.value).iter().map(|root| root.block()));
+        }
+    })
+    .await?;
+    Ok(blocks.blocking(move |store| Ok(owners::adopt(&store.local, roots)?)).await?)
 }
 
 async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
@@ -270,6 +303,26 @@ mod tests {
         let sweeping = Box::pin(keep_sweeping(&blocks, &objects, &dropped));
         tokio::time::timeout(FIRST_SWEEP_DELAY + 2 * MIN_PAUSE, sweeping).await.unwrap_err();
         assert_eq!([old, new].map(|block| blocks.local.get(&block).unwrap().is_some()), [false, true]);
+    }
+
+    // Promise: hubs/manifest-limit
+    #[tokio::test]
+    async fn restored_blocks_count_for_the_namespace_whose_dataset_has_them() {
+        let directory = tempfile::tempdir().unwrap();
+        let blocks = Blocks::open(directory.path()).unwrap();
+        let contents = [Bytes::from(vec![1; 900]), Bytes::from_static(b"of no dataset")];
+        blocks.restore(&contents).unwrap();
+        let key = Dataset::INFO.key("team", "set");
+        let value = format!(r#"{{"root":"{}"}}"#, Root::from(BlockHash::of(&contents[0]))).into_bytes();
+        let value = Some(KeyValue { key: key.clone(), value, create_revision: Revision(1), mod_revision: Revision(2) });
+        let store = Arc::new(OneChange(Arc::new(Event { revision: Revision(2), key, value, previous: None })));
+        let objects = Objects { store, vault: Arc::new(Vault::new(&DataKey::new([7; _]))) };
+        adopt_unowned(&blocks, &objects).await.unwrap();
+
+        let put = |namespace: &str| blocks.put_within(vec![vec![2; 400].into()], namespace.into(), Some(1000));
+        assert!(matches!(put("team").await, Err(BlockError::OverLimit { .. })));
+        put("other").await.unwrap();
+        assert!(!owners::has_unowned(&blocks.local).unwrap(), "the next look reads no block");
     }
 
     #[test]

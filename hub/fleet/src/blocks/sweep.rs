@@ -92,7 +92,11 @@ fn remove(local: &Local, mut needed: HashSet<BlockHash>, unused: &[BlockHash]) -
 }
 
 /// Walks the trees from their roots, and descends into the blocks for which `enter` returns true.
-fn walk(local: &Local, mut waiting: Vec<BlockHash>, mut enter: impl FnMut(BlockHash) -> bool) -> io::Result<()> {
+pub(super) fn walk(
+    local: &Local,
+    mut waiting: Vec<BlockHash>,
+    mut enter: impl FnMut(BlockHash) -> bool,
+) -> io::Result<()> {
     while let Some(hash) = waiting.pop() {
         if enter(hash)
             && let Some(data) = local.get(&hash)?

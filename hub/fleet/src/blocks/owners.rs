@@ -1,0 +1,34 @@
+//! Finds the namespaces of blocks that have no owner, so that they count towards a namespace's limit. An upgrade, a restored
+//! hub and a salvaged database leave such blocks.
+
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+
+use fluvial_model::manifest::BlockHash;
+
+use super::local::Local;
+use super::sweep::walk;
+
+pub(super) type RootsByNamespace = BTreeMap<String, Vec<BlockHash>>;
+
+/// Whether blocks without an owner have arrived since the last [`adopt`].
+pub(super) fn has_unowned(local: &Local) -> io::Result<bool> {
+    Ok(local.database.bytes_of("")? > 0)
+}
+
+/// Gives each block without an owner to the first namespace that has it in a version.
+pub(super) fn adopt(local: &Local, roots: RootsByNamespace) -> io::Result<()> {
+    let damage_count = local.database.damage_count();
+    let mut seen = HashSet::new();
+    for (namespace, roots) in roots {
+        let mut reached = Vec::new();
+        walk(local, roots, |hash| {
+            let is_new = seen.insert(hash);
+            reached.extend(is_new.then_some(hash));
+            is_new
+        })?;
+        local.database.adopt(&reached, &namespace)?;
+    }
+    // A salvage in the meantime has taken the owners away again.
+    if local.database.damage_count() == damage_count { local.database.forget_unowned() } else { Ok(()) }
+}
