@@ -17,9 +17,10 @@ use crate::file_report::{FileReason, Summary};
 use crate::grants::Grants;
 use crate::kinds::databackup::BackupInfos;
 use crate::kinds::{
-    BackupRepository, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset, DatasetStatus, OperationPhase,
-    Placement, Progress, SecretKeySelector, Storage, StorageSpec,
+    BackupRepository, BackupRepositoryStatus, Cluster, ClusterState, DataBackup, DataBackupStatus, Dataset,
+    DatasetStatus, OperationPhase, Placement, Progress, SecretKeySelector, Storage, StorageSpec,
 };
+use crate::meta::ConditionStatus;
 use crate::operations::dependency::{self, DependencyState};
 use crate::operations::{chosen_version, hold_up};
 use crate::protocol::desired::{BackupWork, DatasetKey, Endpoint, REPOSITORY_PASSWORD};
@@ -241,6 +242,10 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         status.operation.wait(why);
         return Plan { status, assignment: None, dataset: None };
     }
+    if !spec.common.dry_run && is_being_created(repository) {
+        status.operation.wait(format!("waiting until repository {} has been created", spec.repository));
+        return Plan { status, assignment: None, dataset: None };
+    }
     status.operation.report = if reads_sources { known.report.clone() } else { None };
     status.reasons.clone_from(&route.reasons);
     status.infos = BackupInfos { path: endpoint.uri.to_string(), node: route.executor.clone() };
@@ -271,6 +276,14 @@ fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
         },
     };
     Plan { status, assignment: Some((route.executor, work)), dataset: None }
+}
+
+/// Whether an agent is about to create the repository. If that fails, the backup runs, and reports the cause itself.
+fn is_being_created(repository: &BackupRepository) -> bool {
+    let is_pending = |status: &BackupRepositoryStatus| {
+        status.observed_generation == 0 && status.conditions.iter().all(|ready| ready.status != ConditionStatus::False)
+    };
+    repository.spec.create && repository.status.as_ref().is_none_or(is_pending)
 }
 
 /// The places that a backup may read, best first. If the scan has left entries out of a folder, they may be links that only

@@ -77,11 +77,23 @@ impl World {
         assigned: Option<(&str, &BackupWork)>,
         report: Option<&BackupReport>,
     ) -> Plan {
+        let mut created = self.repository.clone();
+        created.status.get_or_insert_default().observed_generation = 1;
+        self.backup_to(&created, operation, assigned, report)
+    }
+
+    fn backup_to(
+        &self,
+        repository: &BackupRepository,
+        operation: &DataBackup,
+        assigned: Option<(&str, &BackupWork)>,
+        report: Option<&BackupReport>,
+    ) -> Plan {
         step(&Inputs {
             grants: &Default::default(),
             operation,
             dataset: Some(&self.dataset),
-            repository: Some(&self.repository),
+            repository: Some(repository),
             storages: &self.storages,
             clusters: &self.clusters,
             placements: &[],
@@ -141,6 +153,26 @@ fn source_agent_backs_up_to_a_shared_object_store() {
     assert_eq!(entry["metadata"]["labels"]["kind"], "text");
     let again: Dataset = serde_json::from_str(&work.catalog).unwrap();
     assert_eq!(again.spec, world.dataset.spec, "the catalog entry round-trips");
+}
+
+// Promise: backups/new-repository
+#[test]
+fn a_backup_waits_until_its_repository_is_created_or_has_failed() {
+    let mut world = world("s3://bucket/r", "");
+    world.repository.metadata.generation = 1;
+    let waiting = world.backup_to(&world.repository, &operation(), None, None);
+    assert_eq!((waiting.status.operation.phase, waiting.assignment), (OperationPhase::Pending, None));
+    assert_eq!(waiting.status.operation.message, "waiting until repository r has been created");
+
+    let (cluster, work) = world.maintenance_plan(None, None).assignment.unwrap();
+    let opened = RepositoryReport { found: Some(FoundSnapshots::default()), ..RepositoryReport::default() };
+    let problem = Problem { reason: "Denied".into(), message: "no access".into(), retrying: false };
+    for report in [opened, RepositoryReport { problem: Some(problem), ..RepositoryReport::default() }] {
+        world.repository.status = None;
+        let report = RepositoryReport { request: work.request.clone(), ..report };
+        world.repository.status = Some(world.maintenance_plan(Some((&cluster, &work)), Some(&report)).status);
+        assert!(world.backup_to(&world.repository, &operation(), None, None).assignment.is_some(), "{report:?}");
+    }
 }
 
 // Promise: backups/links
