@@ -280,3 +280,34 @@ fn a_pass_that_a_user_starts_keeps_the_restore_points_too() {
     assert_eq!(fs::read_to_string(up.folder().join("one/d/0")).unwrap(), "ransom");
     assert_eq!(run(api, "dataset cat d@1:0", 0, ""), "file 0");
 }
+
+// Promise: writable-mounts/cp-outage
+#[test]
+fn cp_waits_for_an_agent_that_is_away() {
+    let mut federation = fluvial_tests::federation::Federation::start(1, &["a"]);
+    let api = federation.api.clone();
+    let folder = federation.folder().to_owned();
+    fs::create_dir(folder.join("source")).unwrap();
+    fs::write(folder.join("source/old"), "old").unwrap();
+    fs::write(folder.join("new"), "new").unwrap();
+    api.run(&format!("dataset create d --mount {}/source --access-mode ReadWriteMany --wait", folder.display()));
+    federation.stop_member("a");
+    let copies = [["new", "d:new"], ["d:old", "old"]].map(|places| {
+        let log = folder.join(format!("{}.log", places[0]));
+        let mut command = api.command();
+        command.args(["dataset", "cp"]).args(places).current_dir(&folder).stderr(fs::File::create(&log).unwrap());
+        (command.spawn().unwrap(), log)
+    });
+    for (_, log) in &copies {
+        wait_for(DEADLINE, "the copy to wait", || {
+            let said = fs::read_to_string(log).unwrap();
+            if said.contains("waiting") { Ok(()) } else { Err(said) }
+        });
+    }
+
+    federation.run_member("a");
+    for (mut copy, log) in copies {
+        assert!(copy.wait().unwrap().success(), "{:?}", fs::read_to_string(log));
+    }
+    assert_eq!(["source/new", "old"].map(|file| fs::read_to_string(folder.join(file)).unwrap()), ["new", "old"]);
+}

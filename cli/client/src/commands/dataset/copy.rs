@@ -5,6 +5,7 @@
 
 mod copied;
 mod download;
+mod outage;
 mod upload;
 
 use std::path::{Path, PathBuf};

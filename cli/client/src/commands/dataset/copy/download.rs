@@ -15,6 +15,7 @@ use kube::Client;
 use serde_json::Value;
 
 use super::copied::Copied;
+use super::outage::patiently;
 use crate::client::{self, Failure, JSON};
 use crate::commands::dataset::tree::{PAGE, joined, open, text};
 use crate::lines::chunk;
@@ -171,11 +172,15 @@ impl<'a> Download<'a> {
         xattr::get_deref(directory, COPY_OF).is_ok_and(|mark| mark.as_deref() == Some(self.dataset.as_bytes()))
     }
 
+    async fn tree_entries(&self, query: &[(&str, &str)]) -> Result<Value, Failure> {
+        let url = client::with_query(&format!("{}/tree", self.dataset), query.iter().copied());
+        patiently(Failure::is_transient, || client::get(self.client, &url, JSON)).await
+    }
+
     /// Lists one page of a directory, beginning after the name `after`.
     async fn page(&self, directory: &str, after: &str) -> Result<Page> {
         let query = [("path", directory), ("root", self.root.as_str()), ("limit", PAGE), ("after", after)];
-        let mut page =
-            client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await?;
+        let mut page = self.tree_entries(&query).await?;
         let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
             bail!("the hub's response has no items")
         };
@@ -184,7 +189,7 @@ impl<'a> Download<'a> {
 
     async fn stat(&self, path: &str) -> Result<Option<Value>> {
         let query = [("path", path), ("root", self.root.as_str()), ("stat", "true")];
-        match client::get(self.client, &client::with_query(&format!("{}/tree", self.dataset), query), JSON).await {
+        match self.tree_entries(&query).await {
             Err(failure) if failure.is_not_found() => Ok(None),
             found => Ok(Some(found?["items"][0].clone())),
         }
@@ -297,7 +302,8 @@ impl<'a> Download<'a> {
     async fn fetch(&self, url: &str, file: &fs::File) -> Result<u64> {
         let mut attempts = 1;
         loop {
-            let (mut body, mut length) = (open(self.client, url).await?, 0);
+            let mut body = patiently(Failure::is_transient, || open(self.client, url)).await?;
+            let mut length = 0;
             let error = loop {
                 match chunk(&mut body, url).await {
                     Ok(Some(data)) => {

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::copied::Copied;
 use super::download::names_directory;
+use super::outage::{Outage, patiently};
 use crate::client::{self, Call, Failure, JSON};
 use crate::commands::dataset::tree::joined;
 use crate::wait::WaitReason;
@@ -25,8 +26,6 @@ const PARALLEL_FILES: usize = 4;
 const PIECE_BYTES: u64 = 8 << 20;
 /// How many times a file is sent at most, if the agent restarts or a cutover switches the dataset's source meanwhile.
 const ATTEMPTS: usize = 3;
-/// How long a write waits while a cutover holds it back. Mounts wait equally long.
-const HOLD_TIMEOUT: Duration = Duration::from_secs(300);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Upload<'a> {
@@ -58,13 +57,11 @@ impl Upload<'_> {
     async fn call(&self, method: Method, part: &str, query: &[(&str, &str)], data: Vec<u8>) -> Result<Value> {
         let path = client::with_query(&format!("{}/{part}", self.source), query.iter().copied());
         let call = Call { method, path: &path, content: Some(("application/octet-stream", data)), accept: JSON };
-        let (deadline, mut waiting) = (Instant::now() + HOLD_TIMEOUT, WaitReason::new());
-        loop {
-            match client::bytes(self.client, call.clone()).await {
-                Err(busy) if busy.code() == Some(429) && Instant::now() < deadline => waiting.update(&busy.to_string()),
-                answer => return serde_json::from_slice(&answer?).context("reading the hub's response"),
-            };
-        }
+        // The hub answers with these codes if nothing was changed. All but the pieces of a file may be sent twice anyway.
+        let is_repeatable =
+            |failure: &Failure| matches!(failure.code(), Some(429 | 503)) || (failure.is_transient() && part != "file");
+        let answer = patiently(is_repeatable, || client::bytes(self.client, call.clone())).await?;
+        serde_json::from_slice(&answer).context("reading the hub's response")
     }
 
     /// Uploads the file or directory `local` to the path `destination` in the dataset.
@@ -109,6 +106,8 @@ impl Upload<'_> {
 
     async fn entry(&self, local: PathBuf, found: Metadata, target: String) -> Result<()> {
         let (mut attempt, mut exclusive) = (1, !self.force);
+        let mut outage = Outage::new();
+        let mut may_be_stored = false;
         loop {
             let done = if found.is_dir() {
                 self.call(Method::PUT, "tree", &[("path", &target)], Vec::new()).await.map(drop)
@@ -116,7 +115,21 @@ impl Upload<'_> {
                 self.file(&local, &target, exclusive).await
             };
             let Err(error) = done else { return Ok(()) };
+            // The outcome is unknown, so the file is sent again from its beginning.
+            if let Some(failure) = error.downcast_ref::<Failure>()
+                && found.is_file()
+                && failure.is_transient()
+                && !matches!(failure.code(), Some(429 | 503))
+                && outage.wait(failure).await
+            {
+                may_be_stored = true;
+                continue;
+            }
             match reason(&error) {
+                "AlreadyExists" if may_be_stored => bail!(
+                    "{target:?} exists, and it is not known whether an attempt during the outage has written it: \
+                     overwrite it with --force"
+                ),
                 "UploadLost" if attempt < ATTEMPTS => {}
                 // The cutover may have copied this file to the new source already, so allow overwriting it.
                 "SourceSwitched" if attempt < ATTEMPTS => exclusive = false,
@@ -146,7 +159,8 @@ impl Upload<'_> {
             };
             if sent.is_err() && offset > 0 {
                 // If this request fails too, the agent discards the upload after it has been idle for a while.
-                let _ = self.call(Method::DELETE, "upload", &upload, Vec::new()).await;
+                let path = client::with_query(&format!("{}/upload", self.source), upload);
+                let _ = client::write(self.client, Method::DELETE, &path, None).await;
             }
             sent?;
         }
