@@ -295,16 +295,16 @@ spec:
                 description: |-
                   With mode `sync` or `cutover`: also remove the files that Fluvial did not write, if the source lacks them. They
                   count against `maxDelete`. Excluded files stay.
-              serverSide:
-                type: boolean
-                description: |-
-                  With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
-                  get no digests.
               through:
                 type: string
                 description: |-
                   With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the target's
                   agent.
+              serverSide:
+                type: boolean
+                description: |-
+                  With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
+                  get no digests.
               keepLocks:
                 type: boolean
                 description: |-
@@ -315,6 +315,13 @@ spec:
                 description: |-
                   With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
                   and links. In a folder or a claim, an administrator must allow this.
+              restoreArchived:
+                type: string
+                enum:
+                - bulk
+                - standard
+                - expedited
+                description: Ask the source's store to restore archived objects at this speed, wait for them, and copy them.
               noDelete:
                 type: boolean
                 description: 'With mode `sync`: remove nothing at the target. A later sync without this option removes the files that stayed.'
@@ -368,13 +375,6 @@ spec:
               relocateTables:
                 type: boolean
                 description: 'With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.'
-              restoreArchived:
-                type: string
-                enum:
-                - bulk
-                - standard
-                - expedited
-                description: Ask the source's store to restore archived objects at this speed, wait for them, and copy them.
               storageClass:
                 type: string
                 description: The storage class of the written objects. It overrides the target's option `storage_class`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fluvial_base::account::Account;
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::{self, FileReason, ReportedFile, Summary};
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::transfer::{Limit, MirrorRules};
@@ -259,8 +260,8 @@ async fn random_changes_of_keys_reach_the_copy_in_full_and_in_notified_passes() 
         }
         let mut last = None;
         for round in 0..if is_large { 10 } else { 40 } {
-            let mut job =
-                CopyJob { keeps_listings: true, server_side: random.random_bool(0.2), ..buckets.pass(last.as_ref()) };
+            let options = CopyOptions { server_side: random.random_bool(0.2), ..CopyOptions::default() };
+            let mut job = CopyJob { keeps_listings: true, options, ..buckets.pass(last.as_ref()) };
             for _ in 0..random.random_range(1..4) {
                 let key = KEYS[random.random_range(0..KEYS.len())];
                 let size = if key.ends_with('/') { random.random_range(0..4) / 3 } else { random.random_range(0..3) };
@@ -467,7 +468,8 @@ async fn minio_gets_the_markers_and_no_key_that_would_harm_another() {
     let inside = other.location("first");
     buckets.run(mirror(&target, &inside, None)).await;
     let last = other.location("second");
-    let copied = buckets.run(CopyJob { server_side: true, ..mirror(&inside, &last, None) }).await;
+    let options = CopyOptions { server_side: true, ..CopyOptions::default() };
+    let copied = buckets.run(CopyJob { options, ..mirror(&inside, &last, None) }).await;
     assert_eq!(copied.files, Summary::default());
     buckets.run(mirror(&last, &buckets.new, None)).await;
     left_out.iter().for_each(|key| buckets.remove(&format!("old/{key}")));

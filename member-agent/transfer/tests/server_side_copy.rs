@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{CopyJob, CopyReport, Location, Verify, copy};
 
@@ -93,7 +94,8 @@ async fn files_without_digest_are_not_copied_server_side() {
 }
 
 fn server_side(source: &Location, target: &Location, previous: Option<&CopyReport>) -> CopyJob {
-    CopyJob { server_side: true, ..mirror(source, target, previous) }
+    let options = CopyOptions { server_side: true, ..CopyOptions::default() };
+    CopyJob { options, ..mirror(source, target, previous) }
 }
 
 /// Uploads the folder `source` of a bench to the prefix of that name.

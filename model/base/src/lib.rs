@@ -17,6 +17,7 @@ pub mod causes;
 pub mod claim;
 pub mod command_environment;
 pub mod contents;
+pub mod copy_options;
 pub mod file_report;
 pub mod folder_access;
 pub mod footprint;

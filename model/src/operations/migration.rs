@@ -223,7 +223,7 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
             Ok(_) if matches!(state.action, MigrateAction::Cutover(_)) => cutover::passed(state, &work, &report),
             Ok(message) => {
                 protection::note_unkept_version(state, &work);
-                if state.inputs.operation.spec.keep_owners
+                if state.inputs.operation.spec.copy.keep_owners
                     && let Some(remark) = volume::source_use(state, &work, &report)
                 {
                     // The copy is a volume on its way to another claim.

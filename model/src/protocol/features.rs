@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::backends;
+use crate::copy_options::CopyOptions;
 use crate::kinds::Cluster;
 use crate::protocol::desired::{Endpoint, Pass, Relocation, RestoreWork, Task, Work};
 
@@ -216,11 +217,8 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         imports_kept,
         reads_source,
         comparison,
-        restore,
         relocation,
-        server_side,
-        keeps_owners,
-        keeps_locks,
+        options,
         bytes_per_second,
         location,
         number: _,
@@ -242,19 +240,20 @@ fn of_pass(pass: &Pass) -> Vec<&'static str> {
         takes_all_keys: _,
         without_lost: _,
     } = pass;
+    let CopyOptions { server_side, keep_locks, keep_owners, restore_archived } = *options;
     let needs = [
         (matches!(task, Task::Mirror { rules, .. } if rules.has_options()), MIRROR_RULES),
         (matches!(task, Task::Mirror { rules, .. } if rules.delete_foreign), DELETE_FOREIGN),
         (matches!(task, Task::Mirror { rules, .. } if rules.is_exact), EXACT_MIRRORS),
         (replace_limit.is_some(), REPLACE_LIMIT),
         (*reads_source || comparison.is_some(), SOURCE_COMPARISON),
-        (*server_side, SERVER_SIDE),
-        (*keeps_owners, KEEP_OWNERS),
-        (*keeps_locks, KEEP_LOCKS),
+        (server_side, SERVER_SIDE),
+        (keep_owners, KEEP_OWNERS),
+        (keep_locks, KEEP_LOCKS),
         (matches!(task, Task::Mirror { rules, .. } if rules.no_delete), LOCATION_SYNCS),
         (bytes_per_second.is_some() || location.is_some(), LOCATION_SYNCS),
         (*imports_kept, KEPT_IMPORTS),
-        (restore.is_some(), ARCHIVES),
+        (restore_archived.is_some(), ARCHIVES),
         (relocation.as_ref().is_some_and(|step| *step != Relocation::Warn), TABLE_RELOCATION),
     ];
     needs.into_iter().filter_map(|(is_needed, feature)| is_needed.then_some(feature)).collect()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use fluvial_base::archive::RestoreTier;
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::datamigrate::NAMES_CHANGES;
 use fluvial_kinds::kinds::dataset::reference::{reference_problem, split_reference};
@@ -153,7 +154,7 @@ impl CopyArgs {
             parallelism,
             max_cost,
             max_delete,
-            restore_archived: restore_archived.map(Into::into),
+            copy: CopyOptions { restore_archived: restore_archived.map(Into::into), ..spec.copy },
             storage_class: storage_class.clone().unwrap_or_default(),
             common: CommonSpec { dry_run, ttl_seconds_after_finished, ..spec.common },
             ..spec
@@ -305,7 +306,7 @@ pub(super) async fn report(client: &Client, created: &Created, start: &operation
         let _ = client::write(client, Method::DELETE, path, None).await;
         return shown;
     }
-    let timeout = start.timeout.or(request.spec.restore_archived.map(|_| RESTORE_TIMEOUT));
+    let timeout = start.timeout.or(request.spec.copy.restore_archived.map(|_| RESTORE_TIMEOUT));
     let start = &operation::StartArgs { timeout, ..start.clone() };
     let outcome = operation::report_created(client, (&DataMigrate::INFO, namespace, name), stored, start).await;
     let names_files = request.spec.mode == MigrateMode::Verify || (request.spec.undo && outcome.is_err());

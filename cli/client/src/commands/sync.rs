@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Arg, Args};
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::modes::umask_in_status;
 use fluvial_kinds::kinds::datamigrate::{ExternalStorage, Follow};
 use fluvial_kinds::kinds::dataset::reference::split_reference;
@@ -149,8 +150,9 @@ impl MirrorArgs {
     pub(super) fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let Self { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ref through, keep_locks } =
             *self;
-        let spec = DataMigrateSpec { through: through.clone().unwrap_or_default(), keep_locks, ..spec };
-        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, server_side, ..spec }
+        let copy = CopyOptions { server_side, keep_locks, ..spec.copy };
+        let through = through.clone().unwrap_or_default();
+        DataMigrateSpec { allow_empty, keep_foreign, delete_before, delete_foreign, through, copy, ..spec }
     }
 }
 
@@ -182,8 +184,10 @@ impl Sync {
     fn apply(&self, spec: DataMigrateSpec) -> DataMigrateSpec {
         let follow = self.follow.then(|| Follow { interval_seconds: self.interval.map(seconds) });
         let Self { take_over, allow_stale, keep_owners, no_delete, .. } = *self;
-        let spec = DataMigrateSpec { no_delete, bytes_per_second: self.bwlimit.filter(|rate| *rate > 0), ..spec };
-        DataMigrateSpec { follow, take_over, allow_stale, keep_owners, ..self.mirror.apply(self.copy.apply(spec)) }
+        let bytes_per_second = self.bwlimit.filter(|rate| *rate > 0);
+        let spec = self.mirror.apply(self.copy.apply(spec));
+        let copy = CopyOptions { keep_owners, ..spec.copy };
+        DataMigrateSpec { follow, take_over, allow_stale, no_delete, bytes_per_second, copy, ..spec }
     }
 }
 

@@ -64,10 +64,7 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
     let Pass {
         dry_run,
         max_bytes,
-        restore,
-        server_side,
-        keeps_owners,
-        keeps_locks,
+        options,
         names_changes,
         samples,
         takes_all_keys,
@@ -93,10 +90,10 @@ fn apply_options(pass: &Pass, job: &mut CopyJob) {
         location: _,
         without_lost: _,
     } = *pass;
-    (job.reports_failures, job.dry_run, job.max_bytes, job.restore) = (true, dry_run, max_bytes, restore);
-    job.server_side = server_side;
-    job.keeps_owners = keeps_owners;
-    job.keeps_locks = keeps_locks;
+    job.reports_failures = true;
+    job.dry_run = dry_run;
+    job.max_bytes = max_bytes;
+    job.options = options;
     job.takes_all_keys = takes_all_keys;
     job.names_changes = names_changes;
     job.sampler = samples.then_some(relay::encoded_size);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fluvial_base::account::Account;
-use fluvial_base::archive::{RestoreTier, Restores};
+use fluvial_base::archive::Restores;
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::Summary;
 use fluvial_base::manifest::{RelativePath, Root, Totals};
 use fluvial_base::source_filter::SourceFilter;
@@ -118,12 +119,8 @@ pub struct CopyJob {
     pub verify: Verify,
     /// Every file of a mirror is read at both ends, whatever the journal and the stores' checksums say.
     pub rereads_source: bool,
-    /// Lets the store copy a mirror's files server-side wherever it can verify the result. Those files get no digests.
-    pub server_side: bool,
-    /// A mirror's entries get the numeric owners of the sources', and its directories and links get their times.
-    pub keeps_owners: bool,
-    /// The objects of a complete mirror get the retention dates and legal holds of the sources'. Both ends are in S3.
-    pub keeps_locks: bool,
+    /// The user's options. With `restore_archived`, a run asks for the restores, and a later run copies those objects.
+    pub options: CopyOptions,
     /// The report of a mirror's pass also names each file that the pass writes, renames or removes.
     pub names_changes: bool,
     /// The target is a volume, in which [`MirrorRules::delete_foreign`] applies everywhere and not only in tables.
@@ -149,8 +146,6 @@ pub struct CopyJob {
     pub sampler: Option<fn(Bytes) -> u64>,
     /// The job stops before the first byte if its plan would read more than this from the sources.
     pub max_bytes: Option<u64>,
-    /// Ask the sources to restore the archived objects that the target lacks. A later run copies them.
-    pub restore: Option<RestoreTier>,
     /// The versions that a mirror must not lose, or that a check reads too.
     pub keep: Option<Keep>,
     /// Keeps the listings even of a small mirror, so that the next pass can use `changed_prefixes`.
@@ -178,9 +173,7 @@ impl CopyJob {
             part_size: DEFAULT_PART_SIZE,
             verify: Verify::default(),
             rereads_source: false,
-            server_side: false,
-            keeps_owners: false,
-            keeps_locks: false,
+            options: CopyOptions::default(),
             names_changes: false,
             is_volume: false,
             umask: fluvial_base::modes::USUAL_UMASK,
@@ -192,7 +185,6 @@ impl CopyJob {
             dry_run: false,
             sampler: None,
             max_bytes: None,
-            restore: None,
             keep: None,
             keeps_listings: false,
             changed_prefixes: Vec::new(),
@@ -234,7 +226,7 @@ impl CopyJob {
         if self.sources.is_empty() && !self.mode.is_in_place() {
             return bad("a job needs a source".to_owned());
         }
-        if self.keeps_owners && (self.mode.rules().is_none() || self.sources.is_empty()) {
+        if self.options.keep_owners && (self.mode.rules().is_none() || self.sources.is_empty()) {
             return bad("only a mirror that has sources can keep owners".to_owned());
         }
         if !(1..=MAX_STREAMS).contains(&self.streams) {
@@ -359,7 +351,7 @@ pub struct CopyReport {
     /// The paths in `foreign` that are inside a table or a marked directory.
     #[serde(default)]
     pub foreign_in_tables: Vec<String>,
-    /// The state of the restores that [`CopyJob::restore`] asked for.
+    /// The state of the restores that [`CopyOptions::restore_archived`] asked for.
     #[serde(default)]
     pub restores: Restores,
     /// Which versions of [`CopyJob::keep`] can still be read. Set after a check, and after a pass that has changed

@@ -36,10 +36,10 @@ pub(super) struct Plan {
 
 pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
     let job = &pass.job;
-    if job.keeps_owners {
+    if job.options.keep_owners {
         Box::pin(owners::collect(pass)).await?;
     }
-    if job.keeps_locks {
+    if job.options.keep_locks {
         Box::pin(locks::check(pass)).await?;
     }
     // Taken before raw keys are left out of the listing.
@@ -56,7 +56,7 @@ pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
     if changes.added + changes.changed > 0 {
         check_storage_class(pass).await?;
     }
-    if job.dry_run && job.keeps_locks {
+    if job.dry_run && job.options.keep_locks {
         Box::pin(locks::preview(pass)).await?;
     }
     let stopped_by = if breaks_rules(job, &changes) {
@@ -89,8 +89,8 @@ fn intent(pass: &Pass, stopped_by: Option<Limit>) -> Result<Intent, TransferErro
     let Pass { job, steps, .. } = pass;
     // A first pass is never idle, because it claims the target for the dataset even if the source is empty.
     let is_idle = !matches!(job.mode, Mode::Mirror { previous: None, .. })
-        && !job.keeps_owners
-        && !job.keeps_locks
+        && !job.options.keep_owners
+        && !job.options.keep_locks
         && steps.retained(None)?.is_empty()
         && steps.writes.page(None)?.is_empty()
         && !steps.has_removals(true)?

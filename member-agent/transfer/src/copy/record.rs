@@ -43,7 +43,7 @@ pub(super) async fn plan_only(
 ) -> Result<CopyReport, TransferError> {
     pass.blocking(account::report_losses).await?;
     let report = pass.blocking(move |pass| report(pass, None, changes, stopped_by)).await?;
-    let is_complete = report.is_complete() && pass.job.restore.is_none();
+    let is_complete = report.is_complete() && pass.job.options.restore_archived.is_none();
     warn_unless_kept(pass.blocking(move |pass| last_pass::put_back(pass, last_pass, is_complete)).await);
     let relayed_percent = Box::pin(sample::relayed_percent(pass)).await?;
     Ok(CopyReport { traffic: Some(Traffic { relayed_percent, ..traffic }), ..report })
@@ -70,7 +70,7 @@ pub(super) async fn record(
     let manifest = Some((verified.manifest, verified.listed_root));
     let mut report = pass.blocking(move |pass| report(pass, manifest, changes, stopped_by)).await?;
     report.restores = restores;
-    if job.keeps_locks && report.is_complete() {
+    if job.options.keep_locks && report.is_complete() {
         report.changes.locked = Box::pin(locks::apply(pass)).await?;
         report.files = pass.blocking(|pass| pass.listing.store_report(&pass.blocks)).await?;
     }
@@ -202,7 +202,7 @@ async fn commit(pass: &Arc<Pass>, report: &CopyReport) -> Result<(), TransferErr
     if job.mode.is_in_place() {
         target.remove_leftovers().await?;
         directories::restrict(pass).await?;
-        if job.keeps_owners {
+        if job.options.keep_owners {
             Box::pin(owners::apply(pass)).await?;
         }
         journal.start(&job.id, &job.target.redacted(), Some(report.root))?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::FileReason;
 use fluvial_transfer::backend::Attributes;
 use fluvial_transfer::{Access, CopyJob, CopyReport, Location, TransferError, copy, probe};
@@ -188,7 +189,8 @@ async fn tags_are_copied_from_a_store_that_counts_them_only_with_the_contents() 
     });
     for server_side in [false, true] {
         let target = minio.location_at(proxy.port, &format!("copy-{server_side}"));
-        let job = CopyJob { server_side, ..mirror(&minio.location_at(proxy.port, "source"), &target, None) };
+        let options = CopyOptions { server_side, ..CopyOptions::default() };
+        let job = CopyJob { options, ..mirror(&minio.location_at(proxy.port, "source"), &target, None) };
         assert!(copy(job, Bench::new().context()).await.unwrap().is_complete());
         let copied = minio.location(&format!("copy-{server_side}")).open().unwrap();
         assert_eq!(copied.attributes(&path("large")).await.unwrap().tags, tagged.tags);

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use fluvial_base::archive::CLASS_OF_SOURCE;
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::FileReason;
 use fluvial_transfer::{CopyJob, CopyReport, Location, copy};
 
@@ -26,7 +27,8 @@ fn keeping_locks(minio: &Minio, ports: [u16; 2], previous: Option<&CopyReport>) 
         location.options.insert("storage_class".into(), CLASS_OF_SOURCE.into());
         location
     };
-    CopyJob { keeps_locks: true, ..mirror(&end(ports[0], "source"), &end(ports[1], "copy"), previous) }
+    let options = CopyOptions { keep_locks: true, ..CopyOptions::default() };
+    CopyJob { options, ..mirror(&end(ports[0], "source"), &end(ports[1], "copy"), previous) }
 }
 
 fn retain(minio: &Minio, key: &str, (mode, year): (&str, u32)) {

@@ -1,6 +1,7 @@
 //! ① The fields that the specs of all operation kinds share.
 
 use schemars::{JsonSchema, Schema};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -72,31 +73,37 @@ pub(super) fn default_to_once(spec: &mut Schema) {
     }
 }
 
-/// Decodes the common fields of an operation separately, and returns the paths of the spec's fields that `schema` does
-/// not have.
+/// Decodes one flattened struct of an operation's spec by itself, and returns the paths of all other fields.
 ///
 /// This is needed because serde buffers the fields of a flattened struct, which hides both unknown fields and the path
 /// of an invalid value.
-pub(super) fn unknown_fields(operation: &Value, schema: &Schema) -> Result<Vec<String>, DecodeError> {
+pub(super) fn read_flattened<T: DeserializeOwned + Default>(operation: &Value) -> Result<Vec<String>, DecodeError> {
     #[derive(Deserialize)]
-    struct Operation {
+    struct Operation<S> {
         #[serde(default, rename = "spec")]
-        _spec: CommonSpec,
+        _spec: S,
     }
-    let (_, mut paths) = read::<Operation>(operation)?;
+    read::<Operation<T>>(operation).map(|(_, paths)| paths)
+}
+
+/// Decodes the common fields of an operation, and returns the paths of the spec's fields that `schema` does not have.
+pub(super) fn unknown_fields(operation: &Value, schema: &Schema) -> Result<Vec<String>, DecodeError> {
+    let mut paths = read_flattened::<CommonSpec>(operation)?;
     let fields = &schema.as_value()["properties"];
     paths.retain(|path| path.strip_prefix("spec.").is_some_and(|field| fields.get(field).is_none()));
     Ok(paths)
 }
 
 /// Implements [`Resource::unknown_flattened`](crate::resource::Resource::unknown_flattened) for the kind with this
-/// spec.
+/// spec. Further arguments are the structs that the spec flattens besides [`CommonSpec`].
 macro_rules! unknown_flattened {
-    ($spec:ty) => {
+    ($spec:ty $(, $flattened:ty)*) => {
         fn unknown_flattened(value: &serde_json::Value) -> Result<Vec<String>, $crate::resource::DecodeError> {
             static SCHEMA: std::sync::LazyLock<schemars::Schema> =
                 std::sync::LazyLock::new($crate::resource::schema::<$spec>);
-            $crate::kinds::common_spec::unknown_fields(value, &SCHEMA)
+            let unknown = $crate::kinds::common_spec::unknown_fields(value, &SCHEMA)?;
+            $($crate::kinds::common_spec::read_flattened::<$flattened>(value)?;)*
+            Ok(unknown)
         }
     };
 }

@@ -11,7 +11,7 @@ mod validation;
 use std::collections::BTreeMap;
 
 use fluvial_base::account::Account;
-use fluvial_base::archive::RestoreTier;
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::file_report::Summary;
 use fluvial_base::transfer::Changes;
 use schemars::JsonSchema;
@@ -144,22 +144,12 @@ pub struct DataMigrateSpec {
     /// count against `maxDelete`. Excluded files stay.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_foreign: bool,
-    /// With mode `sync` or `cutover`: let the store copy the objects that its own checksums can verify. Such objects
-    /// get no digests.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub server_side: bool,
     /// With mode `sync` or `cutover`: the cluster whose agent reads the source and relays it, compressed, to the target's
     /// agent.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub through: String,
-    /// With mode `sync` or `cutover`, between S3 stores: keep each object's storage class, retention date and legal hold.
-    /// Locks are set once the whole copy is verified.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub keep_locks: bool,
-    /// With mode `sync`, or a claim as the target: keep numeric owners, setuid and setgid, and the times of directories
-    /// and links. In a folder or a claim, an administrator must allow this.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub keep_owners: bool,
+    #[serde(flatten)]
+    pub copy: CopyOptions,
     /// With mode `sync`: remove nothing at the target. A later sync without this option removes the files that stayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_delete: bool,
@@ -195,9 +185,6 @@ pub struct DataMigrateSpec {
     /// With mode `cutover`: write new metadata for Iceberg tables, so that they use their new location.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relocate_tables: bool,
-    /// Ask the source's store to restore archived objects at this speed, wait for them, and copy them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub restore_archived: Option<RestoreTier>,
     /// The storage class of the written objects. It overrides the target's option `storage_class`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub storage_class: String,
@@ -432,7 +419,7 @@ impl Resource for DataMigrate {
     };
 
     common_methods!();
-    common_spec::unknown_flattened!(DataMigrateSpec);
+    common_spec::unknown_flattened!(DataMigrateSpec, CopyOptions);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -462,6 +449,7 @@ impl Resource for DataMigrate {
             }
         }
         self.check_mode(&spec, errors);
+        self.check_copy_options(old, &spec, errors);
         self.check_combinations(&spec, errors);
         self.check_limits(&spec, errors);
         self.check_through(&spec, errors);
@@ -479,12 +467,13 @@ impl Resource for DataMigrate {
             operation::check_update! {
                 DataMigrateSpec, old, self, errors;
                 fixed: from, to, mode, verify, repair, allow_stale, keep_foreign, delete_foreign, undo, source_lost, allow_left_out,
-                    old_source, read_source, version, take_over, run_after, relocate_tables, restore_archived,
-                    storage_class, server_side, through, keep_locks, keep_owners, no_delete, bytes_per_second, abandon_changes;
+                    old_source, read_source, version, take_over, run_after, relocate_tables,
+                    storage_class, through, no_delete, bytes_per_second, abandon_changes;
                 editable: max_cost, max_delete, max_replace, allow_empty, delete_before, follow, deadline_seconds,
                     parallelism, block, image, image_tag,
                     image_pull_policy, runtime_type, options, parallel_options, pod_metadata,
                     affinity, tolerations, node_selector, scheduler_name, resources;
+                checked_elsewhere: copy;
             }
         }
     }

@@ -141,10 +141,15 @@ macro_rules! operation {
 pub(super) use operation;
 
 /// Validates an update of an operation. Each of the kind's own fields must be listed as `fixed` or `editable`, or the
-/// macro does not compile.
+/// macro does not compile. A flattened struct is listed as `checked_elsewhere`, since its errors must name its fields.
 macro_rules! check_update {
-    ($spec:ident, $old:expr, $new:expr, $errors:expr; fixed: $($fixed:ident),+; $(editable: $($editable:ident),+;)?) => {{
-        let $spec { $($fixed,)+ $($($editable: _,)+)? common } = &$new.spec;
+    (
+        $spec:ident, $old:expr, $new:expr, $errors:expr;
+        fixed: $($fixed:ident),+;
+        $(editable: $($editable:ident),+;)?
+        $(checked_elsewhere: $flattened:ident;)?
+    ) => {{
+        let $spec { $($fixed,)+ $($($editable: _,)+)? $($flattened: _,)? common } = &$new.spec;
         let fixed = [$($crate::kinds::operation::FixedField {
             name: stringify!($fixed),
             has_changed: *$fixed != $old.spec.$fixed,

@@ -268,7 +268,7 @@ fn apply_options(rule: &CopyRuleSpec, target: Option<&Storage>, spec: &mut DataM
     } = rule;
     if spec.mode == MigrateMode::Sync {
         spec.through = through_for(through, target).to_owned();
-        spec.server_side = *server_side && spec.through.is_empty();
+        spec.copy.server_side = *server_side && spec.through.is_empty();
     }
 }
 

@@ -12,7 +12,7 @@ use crate::uri::Uri;
 const CLASS: &str = "storage_class";
 
 const fn keeps_classes(spec: &DataMigrateSpec) -> bool {
-    spec.keep_locks && spec.storage_class.is_empty()
+    spec.copy.keep_locks && spec.storage_class.is_empty()
 }
 
 fn with_class(mut endpoint: Endpoint, class: &str) -> Endpoint {
@@ -39,7 +39,7 @@ pub(super) fn sources_with_options(spec: &DataMigrateSpec, sources: &[Endpoint])
 
 /// Why `keepLocks` cannot be honoured on a route.
 pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) -> Option<String> {
-    if !spec.keep_locks {
+    if !spec.copy.keep_locks {
         return None;
     }
     let mut ends = route.source.endpoints.iter().map(|source| &source.uri).chain([target]);
@@ -53,7 +53,7 @@ pub(super) fn lock_refusal(spec: &DataMigrateSpec, route: &Route, target: &Uri) 
 
 /// Why a repeated cutover cannot honour `keepLocks`: the dataset no longer reads the source that has the locks.
 pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> Option<String> {
-    spec.keep_locks.then(|| {
+    spec.copy.keep_locks.then(|| {
         format!(
             "no locks were set now: if the first cutover lacked --keep-locks, run `fluvial cutover {} --undo`, and then \
              this cutover again",
@@ -64,7 +64,7 @@ pub(super) fn too_late_for_locks(spec: &DataMigrateSpec, dataset: &Dataset) -> O
 
 /// Warnings for a cutover whose sources have locks that the copy lacks.
 pub(super) fn lost_locks(spec: &DataMigrateSpec, result: &PassResult) -> Vec<String> {
-    if spec.keep_locks || spec.common.dry_run {
+    if spec.copy.keep_locks || spec.common.dry_run {
         return Vec::new();
     }
     let locked = result.buckets.iter().filter(|(_, settings)| settings.object_lock == Some(true));
@@ -80,11 +80,11 @@ pub(super) fn lost_locks(spec: &DataMigrateSpec, result: &PassResult) -> Vec<Str
 /// Describes, for a plan, what the sources of an estimate have that will not be copied.
 pub(super) fn stays_behind(spec: &DataMigrateSpec, estimate: &PassResult) -> Vec<String> {
     let of_bucket = |(uri, settings): &(String, BucketSettings)| {
-        let object_lock = if spec.keep_locks { Some(false) } else { settings.object_lock };
+        let object_lock = if spec.copy.keep_locks { Some(false) } else { settings.object_lock };
         settings_left(uri, &BucketSettings { object_lock, ..*settings })
     };
     let has_classes = estimate.traffic.as_ref().is_some_and(|traffic| traffic.has_classes);
-    let classes = (has_classes && !spec.keep_locks && spec.storage_class.is_empty())
+    let classes = (has_classes && !spec.copy.keep_locks && spec.storage_class.is_empty())
         .then(|| "the storage classes of the objects, which --keep-locks keeps between S3 stores".to_owned());
     estimate.buckets.iter().flat_map(of_bucket).chain(classes).collect()
 }

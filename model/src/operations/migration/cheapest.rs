@@ -162,8 +162,8 @@ pub(super) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate,
         matches!(it.spec.mode, MigrateMode::Copy | MigrateMode::Sync)
             && it.spec.from.dataset.is_some()
             && it.spec.follow.is_none()
-            && !own.spec.keep_owners
-            && !own.spec.keep_locks
+            && !own.spec.copy.keep_owners
+            && !own.spec.copy.keep_locks
             && !it.spec.common.dry_run
     };
     let running = state.inputs.peers.iter().filter(|peer| peer.is_running).map(|peer| peer.migration);

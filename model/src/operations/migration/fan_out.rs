@@ -14,6 +14,7 @@ mod tree;
 use self::tree::{has_failed, is_unstarted};
 use super::context::{Inputs, Next, Plan, State};
 use super::{cheapest, follow, home, location, location_sync, protection, rules};
+use crate::copy_options::CopyOptions;
 use crate::kinds::datamigrate::{MIGRATE_FINALIZER, RECENTLY_REMOVED, TARGET_OF, TargetStatus};
 use crate::kinds::{
     CommonSpec, DataEnd, DataMigrate, DataMigrateSpec, DataMigrateStatus, Dataset, Home, MigrateMode, MigrateVerify,
@@ -75,6 +76,14 @@ fn end(target: &mut TargetStatus, phase: OperationPhase, reason: Reason, message
 
 fn part_of<'a>(parts: &[&'a DataMigrate], target: &TargetStatus) -> Option<&'a DataMigrate> {
     parts.iter().copied().find(|part| Some(&part.metadata.name) == target.operation.as_ref())
+}
+
+/// The options that a part gets. There is no `..` here, so a new option does not compile until it is passed on or left
+/// out.
+fn options_of_part(whole: CopyOptions) -> CopyOptions {
+    // Validation refuses `keepLocks` with several targets.
+    let CopyOptions { server_side, keep_owners, restore_archived, keep_locks: _ } = whole;
+    CopyOptions { server_side, keep_owners, restore_archived, keep_locks: false }
 }
 
 impl Round<'_> {
@@ -369,23 +378,20 @@ impl Round<'_> {
             allow_stale: spec.allow_stale,
             keep_foreign: spec.keep_foreign,
             delete_foreign: spec.delete_foreign,
-            server_side: spec.server_side,
+            copy: options_of_part(spec.copy),
             through: route::through_for(&spec.through, storages.get(&self.targets[at].storage)).to_owned(),
-            keep_owners: spec.keep_owners,
             no_delete: spec.no_delete,
             bytes_per_second: spec.bytes_per_second.map(|rate| rate.div_ceil(self.targets.len() as u64)),
             delete_before: spec.delete_before,
             take_over: spec.take_over && status.follow.as_ref().is_none_or(|follow| follow.passes == 0),
             parallelism: spec.parallelism,
             max_replace: spec.max_replace,
-            restore_archived: spec.restore_archived,
             storage_class: spec.storage_class.clone(),
             // These fields control the whole operation, not its parts.
             follow: None,
             run_after: None,
             // These fields belong to modes that have only one target.
             repair: false,
-            keep_locks: false,
             undo: false,
             abandon_changes: false,
             source_lost: false,

@@ -47,7 +47,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
             &message,
         );
     }
-    if spec.keep_owners && uri.is_folder() && inputs.operation.metadata.trusted() != Some(true) {
+    if spec.copy.keep_owners && uri.is_folder() && inputs.operation.metadata.trusted() != Some(true) {
         let message = format!("only an administrator may sync to the folder {uri} with --keep-owners (keepOwners)");
         return state.fail(Reason::AccessDenied, &message);
     }
@@ -106,7 +106,7 @@ struct Candidates {
 /// Whether a sync that keeps owners must not read this source. Nothing shows whether the owners of a copy in a folder
 /// are the original ones, or those of the agent that wrote it.
 fn lacks_owners(state: &State<'_>, source: &Source) -> bool {
-    state.inputs.operation.spec.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
+    state.inputs.operation.spec.copy.keep_owners && source.endpoints.iter().any(|endpoint| endpoint.is_home)
 }
 
 fn candidates(state: &State<'_>, dataset: &Dataset, uri: &Uri) -> Candidates {
@@ -183,10 +183,10 @@ pub(super) fn sources(
     // A copy does not show which entries the sources leave out, and a sync between locations must not remove those.
     // Nor must `deleteForeign`. A claim gets the links that versions leave out.
     let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
-    let needs_sources = inputs.operation.spec.keep_owners
+    let needs_sources = inputs.operation.spec.copy.keep_owners
         || state.action.mirror().delete_foreign
         || (has_left_out && inputs.operation.target_claim().is_some())
-        || state.action.mirror().keep_locks
+        || inputs.operation.spec.copy.keep_locks
         || location_sync::applies(inputs.operation)
         || state.known.has_unreadable_files();
     let is_best = |own| needs_sources || !rate(&all).is_some_and(|best| prices.saves(own, best));

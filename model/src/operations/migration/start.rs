@@ -4,6 +4,7 @@
 use super::context::{Next, State, failure};
 use super::{buckets, cheapest, external, follow, location_sync, outage, private_stores, readers, rules, through};
 use crate::copies::cutover::QUIET_SECONDS;
+use crate::copy_options::CopyOptions;
 use crate::datasets::dataset_controller::rescan;
 use crate::display::human_bytes;
 use crate::kinds::copyrule::FOR_RULE;
@@ -77,7 +78,7 @@ pub(super) fn copy(state: &mut State<'_>, request: &Request<'_>, sources: &[Sour
         pass.probes.source &= !has_fallback;
         // Some storage classes have a retrieval fee, and only the listing of an estimate shows the objects' classes.
         let may_have_fees = spec.max_cost.is_some() && work.sources.iter().any(|source| source.uri.is_object_store());
-        let restores = spec.restore_archived.is_some();
+        let restores = spec.copy.restore_archived.is_some();
         let may_not_fit = state.size_is_unknown() && request.target.spec.capacity_bytes.is_some();
         pass.dry_run = !state.status.passes.estimated
             && (spec.common.dry_run || is_priced || restores || may_have_fees || may_not_fit);
@@ -193,7 +194,7 @@ fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, rout
     if let Some(path) = inputs.path(route.relay.as_ref(), &route.executor) {
         path.add_to(&mut plan);
     }
-    prices.add_archived(&mut plan, route, &traffic, spec.restore_archived.is_some());
+    prices.add_archived(&mut plan, route, &traffic, spec.copy.restore_archived.is_some());
     prices.add_retrieval(&mut plan, route, &traffic);
     if spec.mode == MigrateMode::Cutover && spec.common.dry_run && estimate.is_some() {
         // One pass copies the last changes, and a second one proves that there are no more.
@@ -335,7 +336,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
     let (reads_own_sources, is_check) = (route.source.root.is_none(), request.task == Task::Check);
     let relocation = if is_check { None } else { relocation_step(state) };
     // The passes of a cutover that look for problems with tables also look for locks that it would leave behind.
-    let warns_of_locks = relocation.is_some() && !state.action.mirror().keep_locks;
+    let warns_of_locks = relocation.is_some() && !operation.spec.copy.keep_locks;
     let pass = Pass {
         number: state.status.passes.ended + 1,
         task: request.task.clone(),
@@ -348,9 +349,11 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         // before the deadline.
         reads_source: state.action.reads_every_file() && state.status.passes.deadline.is_none(),
         takes_all_keys: !reads_own_sources && !state.is_copy(&route.source) && !state.copies_other_version(),
-        server_side: state.action.mirror().server_side && matches!(request.task, Task::Mirror { .. }),
-        keeps_owners: operation.spec.keep_owners && matches!(request.task, Task::Mirror { .. }),
-        keeps_locks: state.action.mirror().keep_locks && matches!(request.task, Task::Mirror { .. }),
+        options: match request.task {
+            Task::Mirror { .. } => operation.spec.copy,
+            Task::Create | Task::Continue => operation.spec.copy.for_new_copy(),
+            Task::Check => CopyOptions::default(),
+        },
         copies_while_listing: state.size_is_unknown() || state.total_files() >= LARGE_LISTING,
         has_fallback: false,
         probes: private_stores::to_probe(state, route, request.target),
@@ -365,7 +368,6 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         imports_kept: false,
         comparison: None,
         compared_versions: None,
-        restore: if is_check { None } else { operation.spec.restore_archived },
         describes_buckets: (operation.spec.common.dry_run || warns_of_locks) && reads_own_sources,
         samples: false,
         // If a cutover gives up, its last pass shows which files keep changing.
@@ -378,7 +380,7 @@ pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> M
         location: location_sync::pass(operation, request.dataset),
         without_lost: state.status.passes.lost.as_ref().filter(|_| !is_check).map(|report| report.rows_root.clone()),
     };
-    let has_options = pass.restore.is_some() || pass.bytes_per_second.is_some();
+    let has_options = pass.options != CopyOptions::default() || pass.bytes_per_second.is_some();
     MigrateWork {
         dataset: DatasetKey {
             namespace: metadata.namespace.clone(),
@@ -428,9 +430,7 @@ fn measure(
         let may_copy = if spec.mode.makes_new_copy() {
             state.known.digested
         } else {
-            state.action.mirror().server_side
-                && request.verify == MigrateVerify::Checksum
-                && proves_copies(&request.uri)
+            spec.copy.server_side && request.verify == MigrateVerify::Checksum && proves_copies(&request.uri)
         };
         expected_traffic(prices, request, route, Payload::of_totals(plan.bytes, plan.files), may_copy, plan)
     });
@@ -439,8 +439,7 @@ fn measure(
         "server-side".clone_into(&mut plan.route);
     }
     if matches!(request.task, Task::Mirror { .. }) && plan.bytes > 0 {
-        plan.server_side =
-            server_side_note(state.action.mirror().server_side, request, route, &traffic).unwrap_or_default();
+        plan.server_side = server_side_note(spec.copy.server_side, request, route, &traffic).unwrap_or_default();
     }
     traffic
 }

@@ -79,8 +79,8 @@ pub(super) fn suggestion(
     let spec = &state.inputs.operation.spec;
     let applies = spec.common.dry_run
         && matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover)
-        && !state.action.mirror().server_side
-        && spec.restore_archived.is_none()
+        && !spec.copy.server_side
+        && spec.copy.restore_archived.is_none()
         && direct.relay.is_none()
         && direct.source.endpoints.iter().all(|endpoint| !endpoint.is_home);
     let percent = traffic.relayed_percent.filter(|_| applies)?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::comparison::Comparison;
 use super::follows::Follows;
-use crate::archive::RestoreTier;
+use crate::copy_options::{CopyOptions, InPass};
 use crate::endpoint::Endpoint;
 use crate::kinds::MigrateVerify;
 use crate::kinds::datamigrate::Ends;
@@ -97,7 +97,7 @@ impl MigrateWork {
 
     #[must_use]
     pub fn keeps_owners(&self) -> bool {
-        self.pass.as_ref().is_some_and(|pass| pass.keeps_owners)
+        self.pass.as_ref().is_some_and(|pass| pass.options.keep_owners)
     }
 
     #[must_use]
@@ -169,15 +169,9 @@ pub struct Pass {
     /// The version is read from the dataset's own sources, so their odd keys go along with it. Older agents leave them out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_all_keys: bool,
-    /// Let the store copy files by itself where checksums can prove the result.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub server_side: bool,
-    /// Keep numeric owners, and the times of directories and links.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_owners: bool,
-    /// Once the copy is verified, give its objects the retention dates and legal holds of the source's.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_locks: bool,
+    /// The options of the spec that apply to `task`.
+    #[serde(flatten, with = "InPass")]
+    pub options: CopyOptions,
     /// The sources are large. Agents of some earlier releases copy while they list only if this is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copies_while_listing: bool,
@@ -206,9 +200,6 @@ pub struct Pass {
     /// With `comparison`: also count the changes from the first of these roots to the second. Older agents do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compared_versions: Option<[String; 2]>,
-    /// Restore archived objects, and go on until they are copied.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restore: Option<RestoreTier>,
     /// Report the settings of sources that are in buckets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub describes_buckets: bool,
@@ -410,4 +401,45 @@ pub struct DescribeWork {
     pub roots: Vec<String>,
     /// The roots of the previous entry, whose manifest blocks the series has already stored.
     pub written_roots: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::archive::RestoreTier;
+
+    fn plain_pass() -> Value {
+        json!({
+            "number": 1, "task": { "task": "create" }, "dry_run": false, "max_bytes": null,
+            "assigned": "2027-01-01T00:00:00Z",
+        })
+    }
+
+    #[test]
+    fn the_options_of_a_pass_have_the_names_that_earlier_releases_use() {
+        let none = CopyOptions::default();
+        for (name, value, options) in [
+            ("server_side", json!(true), CopyOptions { server_side: true, ..none }),
+            ("keeps_owners", json!(true), CopyOptions { keep_owners: true, ..none }),
+            ("keeps_locks", json!(true), CopyOptions { keep_locks: true, ..none }),
+            ("restore", json!("bulk"), CopyOptions { restore_archived: Some(RestoreTier::Bulk), ..none }),
+        ] {
+            let mut written = plain_pass();
+            written[name] = value;
+            let pass: Pass = serde_json::from_str(&written.to_string()).unwrap();
+            assert_eq!(pass.options, options, "{name}");
+            assert_eq!(json!(pass), written);
+        }
+    }
+
+    #[test]
+    fn a_pass_omits_unset_options_and_ignores_unknown_ones() {
+        let mut written = plain_pass();
+        written["option_of_a_later_release"] = json!(true);
+        let pass: Pass = serde_json::from_value(written).unwrap();
+        assert_eq!(pass.options, CopyOptions::default());
+        assert_eq!(json!(pass), plain_pass());
+    }
 }

@@ -141,7 +141,7 @@ async fn show_one(
         }
         lines.extend(causes);
     }
-    if plan.archived.is_some() && request.spec.restore_archived.is_none() {
+    if plan.archived.is_some() && request.spec.copy.restore_archived.is_none() {
         lines.push(Line::note("archived objects are copied, and counted in the costs, only with --restore-archived"));
     }
     lines.extend(tables(status));

@@ -42,7 +42,7 @@ fn name(root: Root, sources: &[OpenMount]) -> String {
 
 fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
     // Setting owners changes the tags at the target after it was listed.
-    job.mode.rules().is_some() && !job.keeps_owners && job.source_root.is_none() && !sources.is_empty()
+    job.mode.rules().is_some() && !job.options.keep_owners && job.source_root.is_none() && !sources.is_empty()
 }
 
 /// Takes the listings that the mirror's last pass kept, if this pass can use them.

@@ -27,7 +27,8 @@ const NOT_IN_VERSION: &str = "no version holds such a key, so only a sync from t
 fn buckets(Run { job, sources, target, .. }: &Run) -> Option<(&Arc<dyn Reader>, &Objects)> {
     let [only] = &sources[..] else { return None };
     let source = KeptVersion::behind(&*only.backend).map_or(&only.backend, KeptVersion::shared_copy);
-    let is_wanted = job.source_root.is_some() && job.mode != Mode::Check && !job.keeps_owners && only.path.is_root();
+    let is_wanted =
+        job.source_root.is_some() && job.mode != Mode::Check && !job.options.keep_owners && only.path.is_root();
     Objects::behind(&**source).filter(|_| is_wanted).and(Objects::behind(&**target)).map(|target| (source, target))
 }
 

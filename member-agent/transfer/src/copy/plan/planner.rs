@@ -386,7 +386,7 @@ impl Planner<'_> {
     /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover it.
     fn archived(&mut self, row: &Listed, replaces: bool) -> Result<(), TransferError> {
         self.estimate.archived(row);
-        if self.pass.job.restore.is_none() {
+        if self.pass.job.options.restore_archived.is_none() {
             return Ok(());
         }
         self.count(

@@ -203,7 +203,7 @@ impl Pass {
     /// Returns the target if its store is expected to copy and verify this file server-side. It makes no request, so
     /// plans can call it.
     pub(crate) fn proving_store(&self, row: &Listed) -> Option<&Objects> {
-        if !self.job.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
+        if !self.job.options.server_side || self.job.mode.rules().is_none() || self.job.rereads() {
             return None;
         }
         let source = &*self.sources.get(row.mount)?.backend;

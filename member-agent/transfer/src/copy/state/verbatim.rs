@@ -37,7 +37,7 @@ const OWN_REMOVALS: &str = "(SELECT key, path FROM removals WHERE key NOT IN (SE
 /// Makes both ends list their raw keys, if the pass can copy them. Tables of owners hold none, and
 /// [`version_keys`](crate::copy::list::version_keys) decides for versions.
 pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
-    if job.source_root.is_none() && job.mode != Mode::Check && !job.keeps_owners {
+    if job.source_root.is_none() && job.mode != Mode::Check && !job.options.keep_owners {
         let target: Arc<dyn Reader> = target.clone();
         raw::allow(sources.iter().map(|mount| &mount.backend).chain([&target]));
     }

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::manifest::{Entry, RelativePath, Totals};
 use fluvial_base::transfer::{Changes, Payload};
 use tokio::sync::{mpsc, watch};
@@ -79,9 +80,11 @@ pub(crate) async fn write(
 
 /// What the job does to its target, if it may begin before it knows the whole source.
 fn intent(Run { job, ctx, .. }: &Run) -> Option<Intent> {
+    // There is no `..` here, so a new option does not compile until it is known whether it needs the whole listing.
+    let CopyOptions { keep_owners, keep_locks, server_side: _, restore_archived: _ } = job.options;
     let has_limit = job.max_bytes.is_some() || ctx.max_size.is_some();
     // Owners, locks and the files of a version are checked against the listing before the first write.
-    let has_checks = job.keeps_owners || job.keeps_locks || job.source_root.is_some();
+    let has_checks = keep_owners || keep_locks || job.source_root.is_some();
     match job.mode {
         _ if job.dry_run || has_limit || has_checks => None,
         Mode::Create => Some(Intent::Create),

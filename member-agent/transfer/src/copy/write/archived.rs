@@ -26,7 +26,7 @@ const CONCURRENT_REQUESTS: usize = 32;
 
 pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores, TransferError> {
     let (mut restores, mut after) = (Restores::default(), String::new());
-    let Some(tier) = pass.job.restore else { return Ok(restores) };
+    let Some(tier) = pass.job.options.restore_archived else { return Ok(restores) };
     loop {
         let page = pass.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
         let Some(last) = page.last() else { return Ok(restores) };

@@ -41,7 +41,7 @@ pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), 
     {
         match stated.map_or(Some(existing), |source| modes::narrowed_top(existing, source)) {
             Some(narrowed) if narrowed != existing => mode = narrowed,
-            None if !job.keeps_owners => {
+            None if !job.options.keep_owners => {
                 let message = format!(
                     "the top directory keeps its mode {existing:o}, because others may write to it; the source's has {mode:o}"
                 );

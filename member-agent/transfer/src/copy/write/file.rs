@@ -201,7 +201,7 @@ impl Writer {
 
     /// Copies the version of the file that the listing shows.
     async fn attempt(self: &Arc<Self>, row: &Listed, candidates: &Candidates) -> Result<Outcome, FileError> {
-        if self.pass.job.server_side {
+        if self.pass.job.options.server_side {
             match Box::pin(self.copy_in_store(row, candidates)).await? {
                 Some(Copied::New) => return Ok(Outcome::Written),
                 Some(Copied::Known) => return Ok(Outcome::Reused),

@@ -1,5 +1,5 @@
-//! Implements [`CopyJob::server_side`](crate::copy::CopyJob::server_side): the store itself copies those files of a mirror
-//! whose copies it can verify.
+//! Implements the option `server_side` of [`CopyJob::options`](crate::copy::CopyJob::options): the store itself copies
+//! those files of a mirror whose copies it can verify.
 //!
 //! If source and target are in one store, a transfer through the agent downloads and uploads every byte only to compute
 //! its digest. A server-side copy avoids that, but the file gets no digest unless the manifest or the journal has one

@@ -121,7 +121,7 @@ impl Writer {
     /// The record of a file, with the loss that the report has for it.
     pub(super) fn handled(&self, file: DoneFile, work: Changes) -> Result<Done, TransferError> {
         let has_special_bits = matches!(file.entry, Entry::File(File { mode, .. }) if written_mode(mode) != mode);
-        let drops_them = self.pass.target.capabilities().has_directories() && !self.pass.job.keeps_owners;
+        let drops_them = self.pass.target.capabilities().has_directories() && !self.pass.job.options.keep_owners;
         if has_special_bits && drops_them && self.pass.job.mode != Mode::Check {
             self.pass.report(
                 &file.path,

@@ -3,6 +3,7 @@
 //! The spec is flat, as Fluid's is: it has a `mode`, and beside it the options of all modes. Three of those options select
 //! another kind of work altogether. [`DataMigrateSpec::action`] turns these fields into one variant that has only the options
 //! of its mode, and `misplaced_options` finds those that it would drop, so that validation refuses them.
+//! The options in `spec.copy` are no part of an action: `check_copy_options` says which modes have them.
 
 use super::{DataMigrateSpec, Follow, MigrateMode};
 
@@ -34,8 +35,6 @@ pub struct MirrorOptions<'a> {
     pub keep_foreign: bool,
     pub delete_before: bool,
     pub delete_foreign: bool,
-    pub server_side: bool,
-    pub keep_locks: bool,
     pub through: &'a str,
 }
 
@@ -132,8 +131,6 @@ impl DataMigrateSpec {
             keep_foreign: self.keep_foreign,
             delete_before: self.delete_before,
             delete_foreign: self.delete_foreign,
-            server_side: self.server_side,
-            keep_locks: self.keep_locks,
             through: &self.through,
         };
         let verify = VerifyOptions {
@@ -176,11 +173,9 @@ impl DataMigrateSpec {
         let verify = (self.mode == Verify, "verify");
         let cutover = (self.mode == Cutover, "cutover");
         let mirror = (matches!(self.mode, Sync | Cutover), "sync or cutover");
-        let is_for_claim = self.to.external_storage.as_ref().is_some_and(super::ExternalStorage::is_claim);
         [
             ("follow", self.follow.is_some(), sync),
             ("allowStale", self.allow_stale, sync),
-            ("keepOwners", self.keep_owners && !is_for_claim, sync),
             ("noDelete", self.no_delete, sync),
             ("maxReplace", self.max_replace.is_some(), sync),
             ("repair", self.repair, verify),
@@ -195,8 +190,6 @@ impl DataMigrateSpec {
             ("keepForeign", self.keep_foreign, mirror),
             ("deleteBefore", self.delete_before, mirror),
             ("deleteForeign", self.delete_foreign, mirror),
-            ("serverSide", self.server_side, mirror),
-            ("keepLocks", self.keep_locks, mirror),
             ("through", !self.through.is_empty(), mirror),
         ]
         .into_iter()
@@ -235,8 +228,8 @@ mod tests {
         let options = json!({
             "follow": {}, "allowStale": true, "noDelete": true, "maxReplace": 1, "repair": true, "oldSource": true,
             "undo": true, "sourceLost": true, "allowLeftOut": true, "relocateTables": true, "deadlineSeconds": 1,
-            "allowEmpty": true, "keepForeign": true, "deleteBefore": true, "deleteForeign": true, "serverSide": true,
-            "keepLocks": true, "through": "a", "abandonChanges": true,
+            "allowEmpty": true, "keepForeign": true, "deleteBefore": true, "deleteForeign": true,
+            "through": "a", "abandonChanges": true,
         });
         for mode in ["copy", "move", "sync", "verify", "cutover"] {
             let plain = spec(json!({ "mode": mode }));

@@ -1,5 +1,6 @@
 //! ① Validates the ends of a DataMigrate, and which options go with its mode and with each other.
 
+use fluvial_base::copy_options::CopyOptions;
 use fluvial_base::manifest::RelativePath;
 
 use super::action::MigrateAction;
@@ -10,6 +11,9 @@ use crate::kinds::dataset::reference::validate_reference;
 use crate::kinds::operation::Operation as _;
 use crate::names::NameRule;
 use crate::uri::Uri;
+
+/// The error for an option of copying in an operation that copies no dataset.
+const COPIES_NOTHING: &str = "must not be set for a verification, or with undo or sourceLost";
 
 impl DataMigrate {
     fn check_targets(&self, at: &Path, errors: &mut FieldErrors) {
@@ -116,12 +120,8 @@ impl DataMigrate {
         for (field, modes) in spec.misplaced_options() {
             errors.push(&at.key(field), format!("needs mode {modes}"));
         }
-        for (field, is_set) in
-            [("restoreArchived", spec.restore_archived.is_some()), ("storageClass", !spec.storage_class.is_empty())]
-        {
-            if is_set && !spec.action().copies_dataset() {
-                errors.push(&at.key(field), "must not be set for a verification, or with undo or sourceLost");
-            }
+        if !spec.storage_class.is_empty() && !spec.action().copies_dataset() {
+            errors.push(&at.key("storageClass"), COPIES_NOTHING);
         }
         if spec.storage_class.len() > 64
             || !spec.storage_class.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
@@ -134,6 +134,37 @@ impl DataMigrate {
         }
     }
 
+    /// Validates that the mode has each of the [`CopyOptions`] that is set, and that an update changes none.
+    pub(super) fn check_copy_options(&self, old: Option<&Self>, at: &Path, errors: &mut FieldErrors) {
+        let spec = &self.spec;
+        // There is no `..` here, so a new option does not compile until its modes and its updates are decided.
+        let CopyOptions { server_side, keep_locks, keep_owners, restore_archived } = spec.copy;
+        let writes_mirror = matches!(spec.mode, MigrateMode::Sync | MigrateMode::Cutover);
+        let may_keep_owners = spec.mode == MigrateMode::Sync || self.target_claim().is_some();
+        for (field, is_misplaced, why) in [
+            ("keepOwners", keep_owners && !may_keep_owners, "needs mode sync"),
+            ("serverSide", server_side && !writes_mirror, "needs mode sync or cutover"),
+            ("keepLocks", keep_locks && !writes_mirror, "needs mode sync or cutover"),
+            ("restoreArchived", restore_archived.is_some() && !spec.action().copies_dataset(), COPIES_NOTHING),
+        ] {
+            if is_misplaced {
+                errors.push(&at.key(field), why);
+            }
+        }
+
+        let Some(old) = old else { return };
+        for (field, has_changed) in [
+            ("restoreArchived", restore_archived != old.spec.copy.restore_archived),
+            ("serverSide", server_side != old.spec.copy.server_side),
+            ("keepLocks", keep_locks != old.spec.copy.keep_locks),
+            ("keepOwners", keep_owners != old.spec.copy.keep_owners),
+        ] {
+            if has_changed {
+                errors.immutable(&at.key(field));
+            }
+        }
+    }
+
     /// Validates the options that exclude or need each other.
     pub(super) fn check_combinations(&self, at: &Path, errors: &mut FieldErrors) {
         let spec = &self.spec;
@@ -141,7 +172,9 @@ impl DataMigrate {
             errors.push(&at.key("deleteForeign"), "contradicts keepForeign");
         }
         let reads_copies = spec.allow_stale || spec.undo || spec.source_lost || !spec.version.is_empty();
-        if spec.keep_locks && (reads_copies || spec.follow.is_some() || !spec.through.is_empty() || self.fans_out()) {
+        if spec.copy.keep_locks
+            && (reads_copies || spec.follow.is_some() || !spec.through.is_empty() || self.fans_out())
+        {
             let why =
                 "must not be set with follow, through, allowStale, undo, sourceLost, a version or several targets";
             errors.push(&at.key("keepLocks"), why);
@@ -207,7 +240,7 @@ impl DataMigrate {
             errors.push(&at.key("bytesPerSecond"), "must be at least 1; omit it to copy without a limit");
         }
         if spec.bytes_per_second.is_some() && !spec.action().copies_dataset() {
-            errors.push(&at.key("bytesPerSecond"), "must not be set for a verification, or with undo or sourceLost");
+            errors.push(&at.key("bytesPerSecond"), COPIES_NOTHING);
         }
     }
 
@@ -219,7 +252,7 @@ impl DataMigrate {
         if let Some(problem) = NameRule::Dns1123Subdomain.problem(&spec.through) {
             errors.invalid(&at.key("through"), &spec.through, problem);
         }
-        if spec.server_side || spec.undo || spec.source_lost {
+        if spec.copy.server_side || spec.undo || spec.source_lost {
             errors.push(&at.key("through"), "must not be set with serverSide, undo or sourceLost");
         }
     }
@@ -242,5 +275,67 @@ impl DataMigrate {
             let at = end.key("dataset").key("namespace");
             errors.invalid(&at, &dataset.namespace, "must be the operation's own namespace");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fluvial_base::archive::RestoreTier;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::resource::{DecodeError, Kind, Resource as _};
+
+    fn migration(spec: Value) -> DataMigrate {
+        DataMigrate::from_value(&json!({ "spec": spec })).unwrap()
+    }
+
+    fn accepts_options(new: &DataMigrate, old: Option<&DataMigrate>) -> bool {
+        let mut errors = FieldErrors::default();
+        new.check_copy_options(old, &Path::root("spec"), &mut errors);
+        errors.is_empty()
+    }
+
+    #[test]
+    fn a_copy_option_needs_one_of_its_modes_and_is_immutable() {
+        for (field, value, modes) in [
+            ("serverSide", json!(true), "sync cutover"),
+            ("keepLocks", json!(true), "sync cutover"),
+            ("keepOwners", json!(true), "sync"),
+            ("restoreArchived", json!("bulk"), "copy move sync cutover"),
+        ] {
+            for mode in ["copy", "move", "sync", "verify", "cutover"] {
+                let plain = migration(json!({ "mode": mode }));
+                let given = migration(json!({ "mode": mode, field: value }));
+                assert_eq!(accepts_options(&given, None), modes.contains(mode), "{field} in mode {mode}");
+                assert!(!accepts_options(&plain, Some(&given)), "{field} was removed in mode {mode}");
+            }
+        }
+        let to_claim = migration(json!({ "to": { "externalStorage": { "uri": "pvc://disk" } }, "keepOwners": true }));
+        assert!(accepts_options(&to_claim, Some(&to_claim)));
+    }
+
+    #[test]
+    fn copy_options_are_fields_of_the_spec_itself() {
+        let plain = json!({ "from": {}, "to": {}, "mode": "sync" });
+        assert_eq!(json!(migration(plain.clone()).spec), plain);
+
+        let spec = json!({
+            "from": {}, "to": {}, "mode": "sync",
+            "serverSide": true, "keepLocks": true, "keepOwners": true, "restoreArchived": "bulk",
+        });
+        let read = migration(spec.clone()).spec;
+        assert!(read.copy.server_side && read.copy.keep_locks && read.copy.keep_owners);
+        assert_eq!(read.copy.restore_archived, Some(RestoreTier::Bulk));
+        assert_eq!(json!(read), spec);
+    }
+
+    #[test]
+    fn a_mistake_in_a_copy_option_is_reported_with_its_path() {
+        let decode = Kind::of::<DataMigrate>().decode;
+        let misspelt = decode(&json!({ "spec": { "keepLocks": true, "keepOwner": true } })).unwrap();
+        assert_eq!(misspelt.unknown, ["spec.keepOwner"]);
+        let DecodeError::Type { path, .. } = decode(&json!({ "spec": { "keepLocks": "yes" } })).unwrap_err();
+        assert_eq!(path, "spec.keepLocks");
     }
 }

@@ -30,7 +30,9 @@ fn restoring_counts_against_the_cost_limit_only_when_it_is_asked_for() {
         let free = LinkSpec { from: "*".into(), to: "*".into(), egress_price_per_gb: Some(0.0), ..LinkSpec::default() };
         run.world.links.insert("free".into(), Link::new("", "free", free));
         let spec = &mut run.world.operation.spec;
-        (spec.restore_archived, spec.max_cost, spec.common.dry_run) = (tier, Some(5.0), true);
+        spec.copy.restore_archived = tier;
+        spec.max_cost = Some(5.0);
+        spec.common.dry_run = true;
         run.step(None);
         let traffic = Traffic { archived: vec![Payload { bytes: 2_000_000_000, requests: 7 }], ..Traffic::default() };
         let settings = BucketSettings { old_versions: Some(2), lifecycle_rules: Some(0), ..BucketSettings::default() };
