@@ -164,6 +164,7 @@ impl CopyTasks {
         (sources.into_iter().map(limited).collect(), limit)
     }
 
+    /// Runs one pass: builds its job, runs the job when a permit is free, and reports the result.
     pub(super) async fn migrate(
         &self,
         id: &str,
@@ -177,7 +178,9 @@ impl CopyTasks {
             let compared = cancel.run_until_cancelled(self.compare_sources(work, comparison, job_id(work), secrets));
             return Box::pin(compared).await.ok_or(WorkError::Cancelled)?;
         }
+        // This needs only manifests, so a pass that would replace too much fails before it touches either end.
         Box::pin(self.check_replacements(work)).await?;
+
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
         let (mounts, sources) = self.sources(work, secrets)?;
         let mut job = self.new_job(work, mounts, target).await?;
@@ -185,30 +188,15 @@ impl CopyTasks {
         let gate = self.gate_of_pass(work, secrets)?;
         let backups = if job.mode == Mode::Check { None } else { self.journal_backups.as_deref() };
         if backups.is_some() {
+            // A backup is restored only while the journal does not know the job, so this must precede the copy.
             gate.restore_journal(&job.id).await?;
         }
         let queue = if work.is_dry_run() { None } else { backups };
         let backup = Backup { queue, job: job.id.clone(), gate: gate.clone() };
         job.keep = self.kept_by(work, &job.target, is_partial).await?;
-        let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
-        job.series = Some(format!("{} {parent}", work.dataset.uid));
-        if let Some(pass) = &work.pass {
-            apply_options(pass, &mut job);
-        }
-        job.is_volume = work.target.uri.is_claim();
+        self.configure(work, &mut job);
         let to = if job.is_volume { Box::pin(self.open_claim(work)).await? } else { job.open_target()? };
-        job.shares_target = work.shares_target;
-        job.operation.clone_from(&work.operation);
-        job.verify = match work.verify {
-            MigrateVerify::Checksum => Verify::Checksum,
-            MigrateVerify::ReadBack => Verify::ReadBack,
-        };
-        job.rereads_source = work.reads_source();
-        job.memory = Some(self.memory.bytes_per_copy());
-        job.adapts = work.streams == 0;
-        if work.streams > 0 {
-            job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
-        }
+
         let progress = watch::Sender::new(Progress::default());
         let changes = progress.subscribe();
         let stop = cancel.child_token();
@@ -218,6 +206,7 @@ impl CopyTasks {
         context.gate = Some(gate);
         context.restored = restored.clone();
         context.max_size = work.allowance.as_ref().map(|allowance| allowance.bytes);
+
         let copy = async {
             // A dry run only lists, so it takes a scan's permit and does not queue behind copies.
             let permits = if job.dry_run { &self.core.scan_permits } else { &self.copy_permits };
@@ -242,14 +231,45 @@ impl CopyTasks {
             }
             copied.map_err(|error| self.copy_error(work, error))
         };
+        // The wait for a larger allowance is outermost, so that the copy has given back its permit by then.
         let copy = Box::pin(failover::unless_unreadable(copy, &watched, changes.clone(), &stop));
         let copy = await_allowance(copy, work, cancel);
         let numbered = |report| Report::Migrate(MigrateReport { pass: work.pass_number(), ..report });
         let copied = self.follow_copy(id, generation, changes.clone(), copy, numbered).await?;
+
+        // The report names the manifest and the file report by their roots, so the hub must have their blocks first.
         blocks::push(&self.core.link, &self.core.blocks, copied.root, &work.dataset.namespace).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &copied.files).await?;
         let progress = report::progress(&changes.borrow());
         let mut report = self.result(work, &copied, progress);
+        self.add_source_folders(work, &mut report).await;
+        Ok(numbered(report))
+    }
+
+    /// Gives a job the settings that need no request to the hub or to a store.
+    fn configure(&self, work: &MigrateWork, job: &mut CopyJob) {
+        let parent = job.target.uri.rsplit_once('/').map_or("", |(parent, _)| parent);
+        job.series = Some(format!("{} {parent}", work.dataset.uid));
+        if let Some(pass) = &work.pass {
+            apply_options(pass, job);
+        }
+        job.is_volume = work.target.uri.is_claim();
+        job.shares_target = work.shares_target;
+        job.operation.clone_from(&work.operation);
+        job.verify = match work.verify {
+            MigrateVerify::Checksum => Verify::Checksum,
+            MigrateVerify::ReadBack => Verify::ReadBack,
+        };
+        job.rereads_source = work.reads_source();
+        job.memory = Some(self.memory.bytes_per_copy());
+        job.adapts = work.streams == 0;
+        if work.streams > 0 {
+            job.streams = usize::try_from(work.streams).unwrap_or(usize::MAX);
+        }
+    }
+
+    /// Adds the sources' folders to a pass's result, if this agent has read the dataset's own sources directly.
+    async fn add_source_folders(&self, work: &MigrateWork, report: &mut MigrateReport) {
         if let Some(result) = &mut report.result
             && work.root.is_none()
             && work.relay.is_none()
@@ -258,7 +278,6 @@ impl CopyTasks {
             let found = self.core.find_folders(&work.folders, &work.sources).await;
             result.folders = found.unwrap_or_else(|_| work.folders.known.clone());
         }
-        Ok(numbered(report))
     }
 
     /// The job of a pass, with its mode. The manifests that the job compares with are pulled from the hub.

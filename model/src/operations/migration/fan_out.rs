@@ -338,40 +338,83 @@ impl Round<'_> {
         location::target_uri(&single, dataset, storage).is_ok_and(|uri| cutover.source.mount_point == uri.to_string())
     }
 
-    /// Creates the part for a target, or its estimate.
+    /// Creates the part for a target, or its estimate. `version` is that of the copy which the part is to read.
     fn start(&mut self, at: usize, dataset: &Dataset, version: Option<u64>) {
-        let (Inputs { operation, storages, clusters, .. }, status) = (self.state.inputs, &self.state.status);
-        let (spec, meta, dry_run) = (&operation.spec, &operation.metadata, !status.passes.estimated);
+        let spec = &self.state.inputs.operation.spec;
+        // This comes first, because a target that has become the source is complete whether it has a route or not.
         if spec.follow.is_some() && self.is_source(at, dataset) {
-            return end(
-                &mut self.targets[at],
-                OperationPhase::Complete,
-                Reason::CutOver,
-                "it is the dataset's source now",
-            );
+            let message = "it is the dataset's source now";
+            return end(&mut self.targets[at], OperationPhase::Complete, Reason::CutOver, message);
         }
         // Fail a target that has no route now. Otherwise the other targets would wait for its estimate, or for the next
         // round.
-        if (dry_run || spec.follow.is_some())
-            && let Some(storage) = storages.get(&self.targets[at].storage)
-            && let Err(none) =
-                route::choose(&route::sources(dataset, storages), storage, clusters, self.state.inputs.scope())
-            && none.may_change
-        {
-            return end(&mut self.targets[at], OperationPhase::Failed, Reason::NoRoute, &none.reasons.join("; "));
+        let others_would_wait = !self.state.status.passes.estimated || spec.follow.is_some();
+        if others_would_wait && let Some(why) = self.missing_route(at, dataset) {
+            return end(&mut self.targets[at], OperationPhase::Failed, Reason::NoRoute, &why);
         }
-        let root = self.state.chosen.as_ref().map(|it| &it.version.root).or(self.state.known.root.as_ref());
-        let has_it = |name| tree::existing(&self.state, name).is_some_and(|home| Some(&home.root) == root);
-        let is_only_proof = spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_it);
-        let version = if spec.version.is_empty() { version } else { version.or(status.version) };
+        let version = if spec.version.is_empty() { version } else { version.or(self.state.status.version) };
+        let part = self.new_part(at, version);
+        // The target changes last: `share` divides the cost limit among the unstarted targets, this one included.
+        self.targets[at].operation = Some(part.metadata.name.clone());
+        self.targets[at].max_cost = part.spec.max_cost;
+        self.changes.create.push(part);
+    }
+
+    /// Why a target has no route, if its part would wait for one.
+    fn missing_route(&self, at: usize, dataset: &Dataset) -> Option<String> {
+        let Inputs { storages, clusters, .. } = self.state.inputs;
+        let storage = storages.get(&self.targets[at].storage)?;
+        let sources = route::sources(dataset, storages);
+        let no_route = route::choose(&sources, storage, clusters, self.state.inputs.scope()).err()?;
+        no_route.may_change.then(|| no_route.reasons.join("; "))
+    }
+
+    /// A target's part, with the metadata that ties it to this operation.
+    fn new_part(&self, at: usize, version: Option<u64>) -> DataMigrate {
+        let operation = self.state.inputs.operation;
+        let meta = &operation.metadata;
+        let spec = self.spec_of_part(at, version);
+        // Each round has its own names, and so has its estimate.
+        let unique = short_hash(&format!("{} {} {}", meta.uid, self.state.status.passes.ended, spec.common.dry_run), 8);
+        let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
+        part.metadata.inherit_creator(meta);
+        location_sync::mark_part(meta, &mut part.metadata);
+        if operation.spec.version.is_empty() && version.is_some() {
+            part.metadata.annotations.insert(protection::UPSTREAM_VERSION.to_owned(), "true".to_owned());
+        }
+        part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
+        if operation.spec.follow.is_some() {
+            let removed = rules::recently_removed(&self.state, &self.targets[at].storage);
+            part.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
+        }
+        part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());
+        part.metadata.owner_references.push(OwnerReference { controller: Some(true), ..operation.as_owner() });
+        part
+    }
+
+    /// Whether a move must read this target's copy back. If every target has the version already, no part writes
+    /// anything, and the other copies would be removed without proof that one is intact. The first target gives it.
+    fn is_only_proof(&self, at: usize) -> bool {
+        let operation = self.state.inputs.operation;
+        let root = self.state.chosen.as_ref().map(|chosen| &chosen.version.root).or(self.state.known.root.as_ref());
+        let has_version = |name| tree::existing(&self.state, name).is_some_and(|home| Some(&home.root) == root);
+        operation.spec.mode == MigrateMode::Move && at == 0 && operation.targets().all(has_version)
+    }
+
+    /// The spec of a target's part. It is a dry run until the round has its estimates.
+    fn spec_of_part(&self, at: usize, version: Option<u64>) -> DataMigrateSpec {
+        let Inputs { operation, storages, .. } = self.state.inputs;
+        let spec = &operation.spec;
+        let status = &self.state.status;
+        let dry_run = !status.passes.estimated;
         // There is no `..` here, so a new field does not compile until it is explicitly passed on to the parts or left
         // out.
-        let spec = DataMigrateSpec {
+        DataMigrateSpec {
             from: spec.from.clone(),
             to: DataEnd { storage: spec.to.storages.get(at).cloned(), ..DataEnd::default() },
             mode: if spec.mode.makes_new_copy() { MigrateMode::Copy } else { spec.mode },
             version: version.map(|number| number.to_string()).unwrap_or_default(),
-            verify: if is_only_proof { MigrateVerify::ReadBack } else { spec.verify },
+            verify: if self.is_only_proof(at) { MigrateVerify::ReadBack } else { spec.verify },
             max_cost: if dry_run { None } else { spec.max_cost.map(|max| self.share(at, max)) },
             max_delete: spec.max_delete,
             allow_empty: spec.allow_empty,
@@ -424,23 +467,6 @@ impl Round<'_> {
                 policy: String::new(),
                 schedule: String::new(),
             },
-        };
-        let unique = short_hash(&format!("{} {} {dry_run}", meta.uid, status.passes.ended), 8);
-        let mut part = DataMigrate::new(&meta.namespace, &format!("{:.48}-{}-{unique}", meta.name, at + 1), spec);
-        part.metadata.inherit_creator(meta);
-        location_sync::mark_part(meta, &mut part.metadata);
-        if operation.spec.version.is_empty() && version.is_some() {
-            part.metadata.annotations.insert(protection::UPSTREAM_VERSION.to_owned(), "true".to_owned());
         }
-        part.metadata.labels.insert(TARGET_OF.to_owned(), meta.name.clone());
-        if operation.spec.follow.is_some() {
-            let removed = rules::recently_removed(&self.state, &self.targets[at].storage);
-            part.metadata.annotations.insert(RECENTLY_REMOVED.to_owned(), removed.to_string());
-        }
-        part.metadata.finalizers.push(MIGRATE_FINALIZER.to_owned());
-        part.metadata.owner_references.push(OwnerReference { controller: Some(true), ..operation.as_owner() });
-        (self.targets[at].operation, self.targets[at].max_cost) =
-            (Some(part.metadata.name.clone()), part.spec.max_cost);
-        self.changes.create.push(part);
     }
 }
