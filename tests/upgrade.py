@@ -233,6 +233,13 @@ def grant_commands(text: str) -> set[str]:
     return set(re.findall(r"fluvial (namespace allow [^`\n]+)", text))
 
 
+def trusted_datasets(fleet: Fleet, new: Path) -> set[tuple[str, str]]:
+    """The namespace and name of each trusted dataset in the administrator's namespace."""
+    datasets = [item["metadata"] for item in json.loads(fleet.run(new, "get datasets -o json"))["items"]]
+    trusted = [dataset for dataset in datasets if dataset.get("annotations", {}).get("fluvial.io/trusted") == "true"]
+    return {(dataset["namespace"], dataset["name"]) for dataset in trusted}
+
+
 def separate(fleet: Fleet, new: Path, teams: list[Team]) -> None:
     """Runs the commands of the warnings and of the dry run, and deletes the grant `open`."""
     dry_run = "delete accessgrant open --dry-run"
@@ -259,8 +266,9 @@ def separate(fleet: Fleet, new: Path, teams: list[Team]) -> None:
         else:
             raise RuntimeError(f"{team.name} may still use the folder of {other.name}")
     # If the old release had grants, the administrator's datasets are trusted. They need no grant, but are listed.
+    excused = set() if "default" in granted else trusted_datasets(fleet, new)
     rows = json.loads(fleet.run(new, "query -o json", "select * from outside_grants"))
-    if outside := [row for row in rows if row["namespace"] in granted]:
+    if outside := [row for row in rows if (row["namespace"], row["dataset"]) not in excused]:
         raise RuntimeError(f"these are outside the grants: {outside}")
     print("both teams go on without the grant open", flush=True)
 
