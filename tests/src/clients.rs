@@ -56,11 +56,25 @@ pub struct Clients {
     runtime: Runtime,
     shared: Arc<Shared>,
     tasks: JoinSet<Vec<(usize, Operation)>>,
-    watchers: JoinSet<Vec<Vec<Notification>>>,
+    watchers: JoinSet<Vec<Vec<Stretch>>>,
     /// Each register's initial value.
     initial: Vec<u64>,
     /// The revision at the start of the run.
     from: u64,
+}
+
+/// The events of one register that a watcher received while the hub's history had no gap.
+#[derive(Clone)]
+struct Stretch {
+    /// The watcher must get every change of the register after this revision.
+    from: u64,
+    notifications: Vec<Notification>,
+}
+
+impl Stretch {
+    fn after(from: u64) -> Self {
+        Self { from, notifications: Vec::new() }
+    }
 }
 
 /// The statistics of a run.
@@ -81,11 +95,11 @@ pub struct Outcome {
 fn register(object: &Value) -> Result<(u64, u64)> {
     let value =
         object.pointer("/spec/bandwidthBytesPerSecond").and_then(Value::as_u64).context("the register has no value")?;
-    let revision = object
-        .pointer("/metadata/resourceVersion")
-        .and_then(Value::as_str)
-        .context("the register has no resourceVersion")?;
-    Ok((value, revision.parse()?))
+    Ok((value, revision_of(object).context("the register has no resourceVersion")?))
+}
+
+fn revision_of(object: &Value) -> Option<u64> {
+    object.pointer("/metadata/resourceVersion")?.as_str()?.parse().ok()
 }
 
 fn call(method: Method, path: String, content_type: &'static str, body: Option<&Value>) -> Call {
@@ -138,8 +152,9 @@ impl Clients {
         self
     }
 
-    /// Lets a watcher end when the hub says that its revision has expired. Hubs that are low on space keep only seconds of
-    /// history, which a watcher of a stopped hub can miss. The events up to then are still checked.
+    /// Lets a watcher list the registers and watch from there when the hub says that its revision has expired. Hubs that
+    /// are low on space keep only seconds of history, which a watcher of a stopped hub can miss. The events before and after
+    /// that gap are checked.
     pub fn expect_short_history(&self) {
         self.shared.has_short_history.store(true, Ordering::Relaxed);
     }
@@ -156,7 +171,7 @@ impl Clients {
     #[track_caller]
     pub fn judge(mut self) -> Outcome {
         self.shared.stop.store(true, Ordering::Relaxed);
-        let (histories, notifications) = self.runtime.block_on(async {
+        let (histories, watched) = self.runtime.block_on(async {
             let mut histories = vec![Vec::new(); self.shared.registers.len()];
             while let Some(ended) = self.tasks.join_next().await {
                 for (register, operation) in ended.expect("a client panicked") {
@@ -165,8 +180,8 @@ impl Clients {
             }
             let latest = histories.iter().flatten().filter_map(|one: &Operation| one.revision).max();
             self.shared.latest.store(latest.unwrap_or(self.from), Ordering::Relaxed);
-            let notifications = timeout(DEADLINE, self.watchers.join_all()).await;
-            (histories, notifications.expect("a watcher did not receive the latest change"))
+            let watched = timeout(DEADLINE, self.watchers.join_all()).await;
+            (histories, watched.expect("a watcher did not receive the latest change"))
         });
         let mut outcome = Outcome { writes: 0, reads: 0, unknown: 0, notifications: 0, outages: outages(&histories) };
         for (number, history) in histories.iter().enumerate() {
@@ -187,9 +202,9 @@ impl Clients {
                     of.join("\n")
                 );
             }
-            for notifications in notifications.iter().map(|notifications| &notifications[number]) {
-                outcome.notifications += notifications.len();
-                if let Err(wrong) = watches::check(history, self.from, notifications) {
+            for stretch in watched.iter().flat_map(|registers| &registers[number]) {
+                outcome.notifications += stretch.notifications.len();
+                if let Err(wrong) = watches::check(history, stretch.from, &stretch.notifications) {
                     panic!("a watcher of {name}: {wrong}");
                 }
             }
@@ -327,28 +342,46 @@ enum Ending {
     Closed,
 }
 
-/// Watches all registers on one hub from a revision, resuming after disconnects.
-async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Notification>> {
-    let mut notifications = vec![Vec::new(); shared.registers.len()];
+/// Watches all registers on one hub from a revision, resuming after disconnects. Returns the stretches of each register.
+async fn watch(shared: Arc<Shared>, address: String, from: u64) -> Vec<Vec<Stretch>> {
+    let mut ended = vec![Vec::new(); shared.registers.len()];
+    let mut current = vec![Stretch::after(from); shared.registers.len()];
     let mut last = from;
     while last < shared.latest.load(Ordering::Relaxed) {
-        // Ignore errors: the next iteration resumes the watch.
-        if let Ok(Ending::Expired) = watch_once(&shared, &address, &mut last, &mut notifications).await {
+        // Ignore errors: the next iteration resumes the watch, or finds it expired again.
+        if let Ok(Ending::Expired) = watch_once(&shared, &address, &mut last, &mut current).await {
             eprintln!("the history after revision {last} has expired at {address}");
             assert!(shared.has_short_history.load(Ordering::Relaxed), "the hubs had no reason to drop that history");
-            break;
+            if let Ok(Ok(list)) = timeout(TIMEOUT, list_registers(&shared, &address)).await {
+                for (number, name) in shared.registers.iter().enumerate() {
+                    // The stretch begins at the listed change, so a change that the list lacks counts as not delivered.
+                    let next =
+                        Stretch::after(listed_revision(&list, name).expect("the list should have each register"));
+                    ended[number].push(std::mem::replace(&mut current[number], next));
+                }
+                last = revision_of(&list).expect("the list should have a revision");
+            }
         }
         tokio::time::sleep(REST).await;
     }
-    notifications
+    for (stretches, stretch) in ended.iter_mut().zip(current) {
+        stretches.push(stretch);
+    }
+    ended
 }
 
-async fn watch_once(
-    shared: &Shared,
-    address: &str,
-    last: &mut u64,
-    notifications: &mut [Vec<Notification>],
-) -> Result<Ending> {
+async fn list_registers(shared: &Shared, address: &str) -> Result<Value> {
+    let mut connection = Connection::open(address, &shared.tls, Protocol::Http1).await?;
+    let list = connection.succeed(call(Method::GET, LINKS.to_owned(), JSON, None)).await?;
+    Ok(serde_json::from_slice(&list)?)
+}
+
+/// The revision of a register's last change, according to a list.
+fn listed_revision(list: &Value, name: &str) -> Option<u64> {
+    revision_of(list["items"].as_array()?.iter().find(|item| item["metadata"]["name"] == name)?)
+}
+
+async fn watch_once(shared: &Shared, address: &str, last: &mut u64, stretches: &mut [Stretch]) -> Result<Ending> {
     use http_body_util::BodyExt as _;
     let path = format!("{LINKS}?watch=true&resourceVersion={last}");
     let mut connection = timeout(TIMEOUT, Connection::open(address, &shared.tls, Protocol::Http1)).await??;
@@ -377,7 +410,7 @@ async fn watch_once(
             let (value, revision) = register(&event["object"])?;
             let name = event.pointer("/object/metadata/name").and_then(Value::as_str).unwrap_or_default();
             let at = shared.registers.iter().position(|known| known == name).context("an unknown register")?;
-            notifications[at].push(Notification { revision, value });
+            stretches[at].notifications.push(Notification { revision, value });
             *last = revision;
         }
     }
