@@ -1,7 +1,10 @@
+import os
 import shutil
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
-from support import unique
+from support import unique, until
 
 import fluvial
 
@@ -66,3 +69,42 @@ def test_directories_stand_for_datasets_and_storages(client, source, tmp_path):
     assert dataset.erase("private", timeout=60) == [had_it] and dataset.at("with-private").ls() == dataset.ls()
     (second,) = [copy["storage"] for copy in dataset.refresh().copies if copy["uri"].endswith("two/copy")]
     assert len(dataset.remove_copy(second).copies) == 1 and not (tmp_path / "two/copy/readme").exists()
+
+
+def has_bytes(folder, contents):
+    for directory, _, names in os.walk(folder):
+        for name in names:
+            # The agent may rename or remove a file meanwhile.
+            with suppress(FileNotFoundError):
+                if contents in Path(directory, name).read_bytes():
+                    return True
+    return False
+
+
+# Promise: protection/erase
+def test_an_erasure_reaches_the_copies_of_a_rule(client, source, tmp_path):
+    secret = b"a passport number"
+    (source / "private").write_bytes(secret)
+    dataset = client.create_dataset("people", source)
+    folders = [tmp_path / "one", tmp_path / "two"]
+    own = {"test": client.namespace}
+    for folder in folders:
+        client.create_storage(unique(folder.name), folder, cluster="b").label(own)
+    rule = dataset.protect(2, storages=own).wait(timeout=90)
+    had_it = dataset.tag("with-private").number
+
+    def roots():
+        return {copy.get("root") for copy in dataset.refresh().copies}
+
+    # An erasure is refused while a copy has the file among its own, so the rule must first follow the removal.
+    earlier = roots()
+    (source / "private").unlink()
+    dataset.rescan(timeout=90)
+    until(lambda: roots().isdisjoint(earlier))
+    until(lambda: all(has_bytes(folder, secret) for folder in folders))
+
+    assert dataset.erase("private", timeout=60) == [had_it]
+    assert [has_bytes(folder, secret) for folder in folders] == [False, False]
+    assert dataset.at("with-private").ls() == dataset.ls()
+    assert rule.wait(timeout=90).protected == 1
+    rule.delete()
