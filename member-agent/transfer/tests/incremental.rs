@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::mirror_model::{change, seeds};
 use crate::support::*;
 
-async fn rescan(blocks: &BlockStore, source: &Location, changes: Option<(Root, Vec<String>)>) -> Scan {
+pub async fn rescan(blocks: &BlockStore, source: &Location, changes: Option<(Root, Vec<String>)>) -> Scan {
     let history =
         ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), changes, ..ScanHistory::default() };
     let mounts = [at_root(source.clone())[0].open().unwrap()];

@@ -14,6 +14,7 @@ use fluvial_transfer::copy::Mode;
 use fluvial_transfer::{CopyJob, CopyReport, Location, ScanHistory, Verify, copy, remove_mirror};
 use tokio_util::sync::CancellationToken;
 
+use crate::incremental::rescan;
 use crate::support::azurite::Azurite;
 use crate::support::gcs::Gcs;
 use crate::support::oss::Oss;
@@ -173,7 +174,7 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     };
     assert_eq!(scan(minio.location("source"), Some(first.root)).await.root, first.root);
 
-    // Only the ETag shows this change.
+    // The object keeps its size and modification time, but is listed with a new ETag and upload time.
     put(&minio.location("source"), "7/7", &bytes(9999, 20), &Attributes::default()).await;
     assert_ne!(scan(minio.location_at(scanned.port, "source"), Some(first.root)).await.root, first.root);
     let job = mirror(&minio.location_at(read.port, "source"), &minio.location_at(written.port, "mirror"), Some(&first));
@@ -183,6 +184,30 @@ async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
     assert!(asked(&scanned).len() <= 6 && asked(&read).len() <= 5, "{:?} {:?}", asked(&scanned), asked(&read));
     assert_eq!(asked(&written), ["PUT /bucket/mirror/7/7", "HEAD /bucket/mirror/7/7"]);
     assert_eq!(scan(minio.location("source"), Some(second.root)).await.root, second.root);
+}
+
+// Promise: datasets/unchanged-files
+// Promise: sync/cost
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewritten_object_is_found_by_its_etag_alone() {
+    let oss = Oss::start(None);
+    let bench = Bench::new();
+    let source = oss.location_at(oss.port, "source");
+    let target = local(&bench.path("mirror"));
+    put(&source, "edited", b"old", &Attributes::default()).await;
+    put(&source, "same", b"same", &Attributes::default()).await;
+    let first = sync(&bench, &source, &target).await;
+    let first_scan = rescan(&bench.blocks(), &source, None).await;
+
+    // This store derives the upload time from the generation, so only the ETag shows the change.
+    let generation = oss.contents.lock().unwrap().objects["source/edited"].generation;
+    put(&source, "edited", b"new", &Attributes::default()).await;
+    oss.contents.lock().unwrap().objects.get_mut("source/edited").unwrap().generation = generation;
+
+    assert_ne!(rescan(&bench.blocks(), &source, None).await.root, first_scan.root);
+    let second = copy(mirror(&source, &target, Some(&first)), bench.context()).await.unwrap();
+    assert_eq!(fs::read_to_string(bench.path("mirror/edited")).unwrap(), "new");
+    assert_eq!((second.changes.changed, second.changes.unchanged), (1, 1));
 }
 
 // Promise: protection/attributes
