@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use fluvial_base::file_report::{self, ReportedFile};
@@ -499,4 +499,25 @@ async fn removals_can_come_first_and_renames_still_cost_nothing() {
     let asked = proxy.asked.lock().unwrap();
     let at = |request: &str| asked.iter().position(|it| it.starts_with(request)).unwrap();
     assert!(at("DELETE /bucket/mirror/dumps/old") < at("PUT /bucket/mirror/new"), "{asked:?}");
+}
+
+// Promise: routes/through-suggested
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_samples_at_most_a_hundredth_and_four_mebibytes() {
+    static SAMPLED_BYTES: AtomicU64 = AtomicU64::new(0);
+    fn halved(slice: Bytes) -> u64 {
+        SAMPLED_BYTES.fetch_add(slice.len() as u64, Ordering::SeqCst);
+        slice.len() as u64 / 2
+    }
+
+    for (size, percent) in [(400_000_u64, None), (1_000_000, Some(50)), (500_000_000, Some(50))] {
+        let bench = Bench::new();
+        fs::create_dir(bench.path("source")).unwrap();
+        fs::File::create(bench.path("source/sparse")).unwrap().set_len(size).unwrap();
+        let pass = mirror(&local(&bench.path("source")), &local(&bench.path("mirror")), None);
+        let plan = copy(CopyJob { dry_run: true, sampler: Some(halved), ..pass }, bench.context()).await.unwrap();
+        let sampled = SAMPLED_BYTES.swap(0, Ordering::SeqCst);
+        assert!(sampled <= (size / 100).min(4 << 20), "{sampled} of {size} bytes");
+        assert_eq!(plan.traffic.unwrap().relayed_percent, percent, "{size} bytes");
+    }
 }
