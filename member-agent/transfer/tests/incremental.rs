@@ -94,6 +94,33 @@ async fn a_notified_pass_trusts_neither_another_folder_nor_an_earlier_dry_run() 
     assert_same(&bench.path("unmounted"), &target);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn full_and_partial_scans_report_each_rewrite_once() {
+    for is_partial in [false, true] {
+        let bench = Bench::new();
+        let blocks = bench.blocks();
+        let root = bench.path("source");
+        let source = local(&root);
+        write(&root, "directory/file", b"one", 0o644, 1);
+        let mut last = rescan(&blocks, &source, None).await;
+        assert!(!last.has_rewrites);
+        // Only a full scan finds this file, which shows that a partial one was really partial.
+        write(&root, "unreported", b"", 0o644, 1);
+
+        for (contents, mtime_ns, is_rewrite) in
+            [("two", 1, true), ("two", 1, false), ("six", 1, true), ("ten", 2, false)]
+        {
+            // A new inode changes the file's tag even within one tick of the file system's clock.
+            write(bench.directory.path(), "replacement", contents.as_bytes(), 0o644, mtime_ns);
+            fs::rename(bench.path("replacement"), root.join("directory/file")).unwrap();
+            let changes = is_partial.then(|| (last.root, vec!["directory/file/.".to_owned()]));
+            last = rescan(&blocks, &source, changes).await;
+            assert_eq!(last.totals.files, if is_partial { 1 } else { 2 });
+            assert_eq!(last.has_rewrites, is_rewrite, "{contents}, partial: {is_partial}");
+        }
+    }
+}
+
 /// Also returns how many read and write calls the work has made: those for blocks, and for pages of listings and the journal.
 fn counted<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> (T, u64) {
     let calls = Arc::new(AtomicU64::new(0));
