@@ -7,13 +7,15 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_model::causes::chain;
+use fluvial_model::manifest::BlockHash;
 use fluvial_model::store::Revision;
 use fluvial_raft::{Consistency, ListRequest, Store as _};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-use super::fixture::{TestHub, user};
+use super::fixture::{TestHub, eventually, user};
+use crate::blocks::Blocks;
 use crate::run::{Hub, HubConfig};
 
 /// Made by `hub/fixtures/make-data-directory N`.
@@ -62,6 +64,27 @@ async fn every_older_data_directory_format_opens_intact() {
         assert!(all.unwrap().items.len() > 8);
         hub.hub.shutdown().await;
     }
+}
+
+// Promise: datasets/manifest-replication
+/// The first sweep is due only after ten minutes. But the task that sweeps begins by moving the block files of earlier
+/// releases into the database, which shows that the hub has started it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hub_starts_the_task_that_sweeps_manifests() {
+    const BLOCK: &[u8] = b"a block of an earlier release";
+    let directory = unpacked(1);
+    let blocks = directory.path().join("blocks");
+    let hash = BlockHash::of(BLOCK);
+    let name = hash.to_string();
+    let folder = blocks.join(&name[..2]);
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(folder.join(&name[2..]), BLOCK).unwrap();
+
+    let hub = TestHub::run(directory, TcpListener::bind("127.0.0.1:0").await.unwrap()).await;
+    eventually("the move of the block", || std::future::ready((!folder.exists()).then_some(()))).await;
+    let stored = Blocks::open(&blocks).unwrap().get_local(hash).await.unwrap();
+    assert_eq!(stored.as_deref(), Some(BLOCK));
+    hub.hub.shutdown().await;
 }
 
 fn sql(file: &Path, statement: &str) {
