@@ -4,12 +4,17 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use fluvial_certs::Identity;
+use fluvial_model::protocol::desired::Work;
+use fluvial_model::protocol::features;
 use fluvial_tests::federation::{DEADLINE, Federation};
 use fluvial_tests::minio::Minio;
 use fluvial_tests::mount::Mounted;
 use fluvial_tests::proxy::{Fault, Plan, Proxy};
 use fluvial_tests::tree;
 use fluvial_tests::wait::wait_for;
+
+use crate::old_agents::{channel_of_node, channel_to_agent, session};
 
 type Files = Arc<Vec<(String, Vec<u8>)>>;
 
@@ -209,4 +214,35 @@ fn duplicate_or_removed_nodes_are_rejected() {
         let log = federation.log("node-n1");
         if log.contains("join again") { Ok(()) } else { Err(log) }
     });
+}
+
+// Promise: kubernetes/sidecar
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sidecars_session_gets_only_its_own_dataset_without_sources_or_secrets() {
+    let minio = Minio::start();
+    minio.create_bucket("data");
+    let mut federation = Federation::start(1, &[]);
+    federation.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
+    federation.add_member("a");
+    let api = &federation.api;
+    api.wait_until("cluster", "a", "/status/address", |address| address.as_str().is_some_and(|text| !text.is_empty()));
+    for name in ["own", "other"] {
+        minio.put_object("data", &format!("{name}/file"), name.as_bytes());
+        api.s3_dataset(name, &format!("data/{name}"), &minio);
+        api.run(&format!("placement create {name} --dataset {name} --cluster a --wait"));
+    }
+    let uid = api.get("dataset", "own").unwrap()["metadata"]["uid"].as_str().unwrap().to_owned();
+
+    let channel = channel_to_agent(&federation, &Identity::Reader { cluster: "a".into(), dataset: uid.clone() });
+    let sidecar = session(&channel, "pod", features::supported(), (0, 0)).await;
+    let [assign] = sidecar.received.as_slice() else { panic!("the sidecar got {:?}", sidecar.assigned) };
+    let Work::Cache(cache) = Work::from_json(&assign.work).unwrap() else { panic!("{} is no cache", assign.id) };
+    assert_eq!(cache.dataset.uid, uid);
+    assert!(cache.sources.is_empty(), "{cache:?}");
+    assert!(assign.secrets.is_empty());
+
+    // A node gets what the sidecar was denied.
+    let node = session(&channel_of_node(&federation, "n"), "node", features::supported(), (0, 0)).await;
+    let with_secrets = node.received.iter().filter(|assign| !assign.secrets.is_empty());
+    assert_eq!(with_secrets.count(), 2, "{:?}", node.assigned);
 }

@@ -25,7 +25,9 @@ use tonic::transport::Channel;
 
 /// A session that only sends heartbeats, and what its first sync brought.
 pub(crate) struct Session {
-    assigned: Vec<String>,
+    pub(crate) assigned: Vec<String>,
+    /// The messages that brought these assignments.
+    pub(crate) received: Vec<v1::Assign>,
     kept: Vec<String>,
     /// Epoch and cursor.
     position: (u64, u64),
@@ -33,7 +35,7 @@ pub(crate) struct Session {
     _heartbeats: tokio::task::JoinSet<()>,
 }
 
-async fn session(channel: &Channel, instance: &str, features: Vec<String>, position: (u64, u64)) -> Session {
+pub(crate) async fn session(channel: &Channel, instance: &str, features: Vec<String>, position: (u64, u64)) -> Session {
     let report = AgentReport {
         platform: "host".into(),
         version: "0.0.1".into(),
@@ -57,14 +59,15 @@ pub(crate) async fn session_reporting(channel: &Channel, report: &AgentReport, p
     });
     let mut client = AgentServiceClient::new(channel.clone());
     let mut inbound = Box::pin(client.session(ReceiverStream::new(queue))).await.unwrap().into_inner();
-    let mut assigned = Vec::new();
+    let mut received: Vec<v1::Assign> = Vec::new();
     loop {
         match tokio::time::timeout(DEADLINE, inbound.message()).await.unwrap().unwrap().unwrap().message.unwrap() {
             FromHub::Welcome(welcome) => epoch = welcome.epoch,
-            FromHub::Assign(assign) => assigned.push(assign.id),
+            FromHub::Assign(assign) => received.push(assign),
             FromHub::Synced(v1::Synced { revision, kept }) => {
                 return Session {
-                    assigned,
+                    assigned: received.iter().map(|assign| assign.id.clone()).collect(),
+                    received,
                     kept,
                     position: (epoch, revision),
                     _inbound: inbound,
@@ -78,10 +81,15 @@ pub(crate) async fn session_reporting(channel: &Channel, report: &AgentReport, p
 
 /// A channel to the agent of the cluster `a`, with the certificate of its node `name`.
 pub(crate) fn channel_of_node(federation: &Federation, name: &str) -> Channel {
-    let (api, key) = (&federation.api, KeyPair::generate().unwrap());
+    channel_to_agent(federation, &Identity::Node { cluster: "a".into(), name: name.into() })
+}
+
+/// A channel to the agent of the cluster `a`, with a certificate of `caller`.
+pub(crate) fn channel_to_agent(federation: &Federation, caller: &Identity) -> Channel {
+    let api = &federation.api;
+    let key = KeyPair::generate().unwrap();
     let authority = DataDirectory::new(federation.hub_dir(1).as_path()).authority().unwrap();
-    let node = Identity::Node { cluster: "a".into(), name: name.into() };
-    let leaf = authority.issue_for_key(&key, &node, &[], jiff::Timestamp::now(), Duration::from_secs(86_400)).unwrap();
+    let leaf = authority.issue_for_key(&key, caller, &[], jiff::Timestamp::now(), Duration::from_secs(86_400)).unwrap();
     let bundle = Bundle::new(&leaf.cert_pem, &key, &authority.cert_pem()).unwrap();
     let credentials = Arc::new(Reloadable::new(bundle, &[ALPN_H2]).unwrap());
     let dialler =
