@@ -12,6 +12,10 @@ use url::{Host, Url};
 const REFUSAL: &str = "it leads to a cloud's metadata service, which cannot be a source or a store";
 
 fn is_service(address: IpAddr) -> bool {
+    #[cfg(test)]
+    if stand_in::has_address(address) {
+        return true;
+    }
     match address.to_canonical() {
         // These are the addresses of most clouds, of ECS tasks and EKS pods, of Tencent and of Alibaba.
         IpAddr::V4(address) => matches!(
@@ -65,9 +69,77 @@ impl Resolve for Resolver {
     }
 }
 
+/// Lets a test put a listener of its own in the place of a metadata service, so that even a failing test dials no real one.
+#[cfg(test)]
+pub(crate) mod stand_in {
+    use std::cell::Cell;
+    use std::io::ErrorKind;
+    use std::net::{IpAddr, TcpListener};
+
+    thread_local! {
+        static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
+    }
+
+    pub(super) fn has_address(address: IpAddr) -> bool {
+        IS_RUNNING.get() && address.is_loopback()
+    }
+
+    /// While it exists, loopback addresses count as a metadata service on this thread. It never answers.
+    pub(crate) struct StandIn(TcpListener);
+
+    impl StandIn {
+        pub(crate) fn start() -> Self {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            listener.set_nonblocking(true).unwrap();
+            IS_RUNNING.set(true);
+            Self(listener)
+        }
+
+        /// A URL with a host name, which only the resolver can refuse.
+        pub(crate) fn url(&self) -> String {
+            format!("http://localhost:{}", self.0.local_addr().unwrap().port())
+        }
+
+        /// Asserts that a request has failed with the resolver's refusal, and has not connected.
+        #[track_caller]
+        pub(crate) fn assert_refused(&self, error: &str) {
+            assert!(error.contains(super::REFUSAL), "{error}");
+            assert_eq!(self.0.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+        }
+    }
+
+    impl Drop for StandIn {
+        fn drop(&mut self) {
+            IS_RUNNING.set(false);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use fluvial_base::manifest::RelativePath;
+
+    use super::stand_in::StandIn;
     use super::*;
+    use crate::access::location::Location;
+
+    // Promise: security/metadata-services
+    #[tokio::test(start_paused = true)]
+    async fn the_clients_of_sources_refuse_a_name_that_leads_to_a_service() {
+        let service = StandIn::start();
+        let web = Location::new(format!("{}/directory/", service.url()));
+        let mut bucket = Location::new("s3://bucket");
+        bucket.options.insert("endpoint".into(), service.url());
+        bucket.options.insert("region".into(), "us-east-1".into());
+        bucket.secrets.insert("access_key_id".into(), "tester".into());
+        bucket.secrets.insert("secret_access_key".into(), "tester-secret".into());
+        let path = RelativePath::parse("file").unwrap();
+        for location in [web, bucket] {
+            let reader = location.open_reader().unwrap();
+            let error = reader.read(&path, None, 0, 1).await.unwrap_err();
+            service.assert_refused(&error.to_string());
+        }
+    }
 
     // Promise: security/metadata-services
     /// Only text is judged here: nothing is resolved or dialled.

@@ -308,6 +308,7 @@ impl CommandExecute for Adapter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::metadata_services::stand_in::StandIn;
 
     #[test]
     fn refusals_are_classed_by_status_and_code_and_quote_no_message() {
@@ -329,5 +330,13 @@ mod tests {
         assert_eq!((host.var("PATH"), host.home()), (None, None));
         assert!(host.read_if_present(file.path().to_str().unwrap()).is_err());
         assert!(host.run("true", &[]).await.is_err());
+    }
+
+    // Promise: security/metadata-services
+    #[tokio::test(start_paused = true)]
+    async fn a_token_service_whose_name_leads_to_a_metadata_service_is_not_asked() {
+        let service = StandIn::start();
+        let failure = Host::default().text(Request::get(service.url()), String::new()).await.unwrap_err();
+        service.assert_refused(&failure.why);
     }
 }
