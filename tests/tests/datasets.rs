@@ -269,6 +269,33 @@ fn changed_sources_are_rescanned_on_request_and_periodically() {
     assert_eq!((&status["phase"], &status["files"]), (&"Bound".into(), &3.into()), "{status}");
 }
 
+#[test]
+fn a_scan_counts_a_rewrite_with_the_same_size_and_time_once() {
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    fs::create_dir(&source).unwrap();
+    fs::write(source.join("file"), "old").unwrap();
+    let first = api.path_dataset("set", &source)["status"].clone();
+    assert!(first["rewrites"].is_null(), "{first}");
+    let rescanned = || {
+        api.run("dataset rescan set --wait");
+        api.get("dataset", "set").unwrap()["status"].clone()
+    };
+
+    let modified = fs::metadata(source.join("file")).unwrap().modified().unwrap();
+    let replacement = up.folder().join("replacement");
+    fs::write(&replacement, "new").unwrap();
+    fs::File::open(&replacement).unwrap().set_modified(modified).unwrap();
+    fs::rename(&replacement, source.join("file")).unwrap();
+    let rewritten = rescanned();
+    assert!(rewritten["root"] != first["root"] && rewritten["rewrites"] == 1, "{rewritten}");
+
+    fs::write(source.join("added"), "added").unwrap();
+    let grown = rescanned();
+    assert!(grown["files"] == 2 && grown["rewrites"] == 1, "{grown}");
+}
+
 /// All files below a folder.
 fn walk(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
     let mut found = Vec::new();
