@@ -138,6 +138,19 @@ pub struct Finding {
     pub advice: String,
 }
 
+/// Collects the findings about one machine.
+struct Findings<'a> {
+    subject: &'a str,
+    all: Vec<Finding>,
+}
+
+impl Findings<'_> {
+    fn add(&mut self, severity: Severity, check: &'static str, problem: String, advice: &str) {
+        let subject = self.subject.to_owned();
+        self.all.push(Finding { severity, subject, check, problem, advice: advice.to_owned() });
+    }
+}
+
 impl Machine {
     /// Makes the clock offsets relative to the receiver's clock, which shows `now`.
     #[must_use]
@@ -152,36 +165,64 @@ impl Machine {
     /// The problems of this machine, without those of its nodes. `version` is the release of the hub that was asked.
     #[must_use]
     pub fn findings(&self, subject: &str, version: &str) -> Vec<Finding> {
-        use Severity::{Error, Note, Warning};
-        let mut all: Vec<Finding> = self.room.and_then(|room| room.finding(subject)).into_iter().collect();
-        let mut add = |severity, check, problem: String, advice: &str| {
-            all.push(Finding { severity, subject: subject.to_owned(), check, problem, advice: advice.to_owned() });
-        };
+        let mut findings = Findings { subject, all: Vec::new() };
+        findings.all.extend(self.room.and_then(|room| room.finding(subject)));
+        self.check_manifests(&mut findings);
+        self.check_version(version, &mut findings);
+        self.check_clock(&mut findings);
+        self.check_certificate(&mut findings);
+        self.check_disks(&mut findings);
+        self.check_connections(&mut findings);
+        self.check_mounts(&mut findings);
+        findings.all
+    }
+
+    fn check_manifests(&self, findings: &mut Findings<'_>) {
         if !self.lost_manifests.is_empty() {
             let problem = format!("it has lost parts of the manifests of {}", self.lost_manifests.join(", "));
             let advice = "start the agents that have scanned or copied them; `fluvial dataset rescan` restores a \
                           current version";
-            add(Error, "manifests", problem, advice);
+            findings.add(Severity::Error, "manifests", problem, advice);
         }
+    }
+
+    fn check_version(&self, version: &str, findings: &mut Findings<'_>) {
         if self.version != version {
             let problem = format!("it runs version {}, and the hub {version}", self.version);
-            add(Warning, "version", problem, "finish the upgrade: hubs first, then agents, then nodes");
+            findings.add(
+                Severity::Warning,
+                "version",
+                problem,
+                "finish the upgrade: hubs first, then agents, then nodes",
+            );
         }
+    }
+
+    fn check_clock(&self, findings: &mut Findings<'_>) {
         let offset = SignedDuration::from_millis(self.clock_offset_ms);
         if offset.abs() > CLOCK_WARNING {
             let side = if offset.is_negative() { "behind" } else { "ahead of" };
             let problem =
                 format!("its clock is {:#} {side} the hub's", SignedDuration::from_secs(offset.abs().as_secs()));
-            let severity = if offset.abs() > CLOCK_ERROR { Error } else { Warning };
-            add(severity, "clock", problem, "turn on NTP there: certificates and signed requests depend on the time");
+            let severity = if offset.abs() > CLOCK_ERROR { Severity::Error } else { Severity::Warning };
+            findings.add(
+                severity,
+                "clock",
+                problem,
+                "turn on NTP there: certificates and signed requests depend on the time",
+            );
         }
+    }
+
+    fn check_certificate(&self, findings: &mut Findings<'_>) {
         if let Some((issued, expires)) = self.certificate {
-            // Renewal is due at about half of the lifetime.
+            // Renewal is due at about half of the lifetime, so with only a quarter left it is overdue.
             let left = expires.duration_since(self.time);
             if left < expires.duration_since(issued) / 4 {
-                let (severity, verb) = if left.is_negative() { (Error, "expired") } else { (Warning, "expires") };
+                let (severity, verb) =
+                    if left.is_negative() { (Severity::Error, "expired") } else { (Severity::Warning, "expires") };
                 let problem = format!("its certificate was not renewed, and {verb} at {expires:.0}");
-                add(
+                findings.add(
                     severity,
                     "certificate",
                     problem,
@@ -189,55 +230,80 @@ impl Machine {
                 );
             }
         }
+    }
+
+    fn check_disks(&self, findings: &mut Findings<'_>) {
         for Disk { path, available_bytes: left, size_bytes: size, available_inodes, inodes } in &self.disks {
             if *available_inodes < (inodes / 10).min(AMPLE_INODES) {
-                add(
-                    if *available_inodes < FULL_INODES { Error } else { Warning },
+                findings.add(
+                    if *available_inodes < FULL_INODES { Severity::Error } else { Severity::Warning },
                     "disk",
                     format!("the disk of {path} has {available_inodes} inodes left of {inodes}"),
                     "delete files that are not needed, or enlarge it",
                 );
             }
             if *size == 0 {
-                add(
-                    Error,
+                findings.add(
+                    Severity::Error,
                     "disk",
                     format!("the disk of {path} does not answer"),
                     "check that it is mounted, and `dmesg`",
                 );
             } else if self.room.is_none() && *left < (size / 10).clamp(FULL_BYTES, AMPLE_BYTES) {
+                // A hub that reports its `room` gets the more precise finding of `Room::finding` instead.
                 let problem = format!("the disk of {path} has {} MiB left of {} MiB", left >> 20, size >> 20);
-                add(
-                    if *left < FULL_BYTES { Error } else { Warning },
+                findings.add(
+                    if *left < FULL_BYTES { Severity::Error } else { Severity::Warning },
                     "disk",
                     problem,
                     "free some space, or enlarge it",
                 );
             }
         }
+    }
+
+    fn check_connections(&self, findings: &mut Findings<'_>) {
         for address in &self.unreachable {
             let advice = "check that it is running, and the DNS names and firewalls between them";
-            add(Warning, "reachability", format!("it cannot connect to {address}"), advice);
+            findings.add(Severity::Warning, "reachability", format!("it cannot connect to {address}"), advice);
         }
         for failure in &self.proxy_failures {
             let advice = "correct HTTPS_PROXY or the proxy's rules; if the hub needs no proxy, add it to NO_PROXY";
-            add(Warning, "proxy", format!("it cannot connect to {failure}"), advice);
+            findings.add(Severity::Warning, "proxy", format!("it cannot connect to {failure}"), advice);
         }
         for node in &self.silent_nodes {
-            add(Warning, "nodes", format!("node {node} did not answer"), "upgrade it if it is older; else see its log");
+            findings.add(
+                Severity::Warning,
+                "nodes",
+                format!("node {node} did not answer"),
+                "upgrade it if it is older; else see its log",
+            );
         }
         for (node, since) in &self.disconnected_nodes {
             let advice = "start its agent; if you removed the node, this warning ends after a day";
-            add(Warning, "nodes", format!("node {node} has been disconnected since {since:.0}"), advice);
+            findings.add(
+                Severity::Warning,
+                "nodes",
+                format!("node {node} has been disconnected since {since:.0}"),
+                advice,
+            );
         }
+    }
+
+    fn check_mounts(&self, findings: &mut Findings<'_>) {
         match self.mounts {
             Some(Mounts { has_fuse: false, .. }) => {
                 let advice = "run `modprobe fuse`; in a container, pass the device";
-                add(Warning, "fuse", "it has no /dev/fuse, so it cannot mount datasets".to_owned(), advice);
+                findings.add(
+                    Severity::Warning,
+                    "fuse",
+                    "it has no /dev/fuse, so it cannot mount datasets".to_owned(),
+                    advice,
+                );
             }
             Some(Mounts { is_root: false, .. }) => {
-                add(
-                    Note,
+                findings.add(
+                    Severity::Note,
                     "fuse",
                     "it does not run as root".to_owned(),
                     "run it as root if it should mount datasets or run jobs",
@@ -245,11 +311,15 @@ impl Machine {
             }
             Some(_) if self.kernel_version().is_some_and(|kernel| kernel < PASSTHROUGH_KERNEL) => {
                 let advice = "with Linux 6.9 or newer, cached files are read at the speed of the disk";
-                add(Note, "kernel", format!("Linux {} has no FUSE passthrough", self.kernel), advice);
+                findings.add(
+                    Severity::Note,
+                    "kernel",
+                    format!("Linux {} has no FUSE passthrough", self.kernel),
+                    advice,
+                );
             }
             _ => {}
         }
-        all
     }
 
     fn kernel_version(&self) -> Option<(u32, u32)> {

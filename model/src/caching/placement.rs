@@ -85,6 +85,7 @@ pub fn place<'a>(
         }
     }
     let desired = choice.count.map_or(fitting.len(), |n| usize::try_from(n).unwrap_or(usize::MAX));
+    // A lost cluster keeps its cache but leaves `fitting`, so that it does not use up one of the desired places.
     if let Some(failover) = &failover {
         fitting.retain(|cluster| {
             let is_lost =
@@ -106,6 +107,8 @@ pub fn place<'a>(
             decision.keep(cluster, reason);
             continue;
         }
+        // This cluster is not needed. If it has a cache, that is dropped only once its state has lasted for the grace
+        // period, so that a flapping cluster does not make caches move back and forth.
         match &failover {
             Some(failover) if holds && failover.grace_period_end(cluster) > failover.now => {
                 decision.requeue_by(failover.grace_period_end(cluster));

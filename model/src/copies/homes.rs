@@ -127,6 +127,7 @@ pub fn remove(
     let Some(first) = chosen.first() else { return Ok(chosen) };
     let earlier = status.removal.take();
     let pending = earlier.as_deref().filter(|earlier| earlier.refusal.is_none() && earlier.approved_time.is_none());
+    // A real request is merged with a real one that is still pending, so that the checks see all copies that will go.
     let is_leaving = |home: &&Home| {
         let is_pending = pending.is_some_and(|it| !it.check_only && !check_only && it.copies.contains(&home.id()));
         home.state != HomeState::Removing && (chosen.contains(home) || is_pending)
@@ -145,6 +146,7 @@ pub fn remove(
         earlier.approved_time.is_some_and(is_recent) && unverified(dataset, &status, &leaving, earlier).is_none()
     });
     if leaving.is_empty() || (is_approved && !check_only) {
+        // Nothing is left to check: the copies are already being removed, or this same request was just approved.
         mark(&mut status, &leaving);
     } else if !is_all && dataset.sources().is_empty() && substitutes(&status, &leaving).next().is_none() {
         return Err(Refusal::OnlyCopy(first.uri.clone()));
@@ -158,6 +160,7 @@ pub fn remove(
         // for the previous request still count.
         let before = earlier.as_deref().filter(|it| is_same(it) && !it.verify.is_empty() && !verified.is_empty());
         verified.extend(before.iter().flat_map(|earlier| earlier.verified.clone()));
+        // The sources need no scan if a copy that stays has just been verified, because that copy can replace them.
         let stands_in = |home: &Home| is_fresh(home.verified_time) || verified.contains(&home.id());
         let needs_scan = !is_all && !substitutes(&status, &leaving).any(stands_in);
         let scan = if needs_scan { status.scan.request() } else { 0 };

@@ -160,6 +160,7 @@ pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
     Some(dataset)
 }
 
+/// Adopts a copy that the hub does not know, or knows only in an earlier state. An error says why it is skipped.
 fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Dataset), String> {
     let contents = found.contents.as_ref().map_err(Clone::clone)?;
     let mut description =
@@ -176,6 +177,8 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     let mut status = dataset.status.take().unwrap_or_default();
     // A copy whose Storage was deleted stays in the status until the dataset is reconciled.
     status.homes.retain(|home| home.storage != inputs.storage.metadata.name || home.is_in(inputs.storage));
+    // The hub's outdated record of this very copy is replaced. Only a copy that is new to the hub has its place
+    // checked.
     let known = status.homes.iter().position(|home| home.uri == uri.to_string() && is_ahead(inputs, home, found));
     let relation = match known.map(|at| status.homes.remove(at)) {
         Some(_) => Relation::Newer(description.time),
@@ -199,6 +202,8 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
     history::renew_restore_points(&mut status, &description, inputs.now);
     take_cutover(inputs, &dataset, &mut status, &description, relation, &mut home, &mut notes);
     status.homes.push(home.clone());
+    // If the copy knows more than the hub's last scan, the current version is taken from the merged history, and a new
+    // scan is requested to confirm it.
     let is_later_than_scan = known.is_some() && status.scanned_time < Some(description.time);
     if is_later_than_scan {
         status.scanned_root = None;
@@ -210,6 +215,7 @@ fn adopt_unknown(inputs: &Inputs<'_>, found: &FoundCopy) -> Result<(Adoption, Da
         status.scan.request();
         notes.extend(source_advice(inputs, &status, &description));
     }
+    // With these uids, `relation` recognizes the other copies of the same dataset when they are adopted later.
     let new_uids =
         description.uids.iter().filter(|uid| **uid != dataset.metadata.uid && !status.earlier_uids.contains(uid));
     status.earlier_uids.extend(new_uids.cloned().collect::<Vec<_>>());
@@ -319,6 +325,8 @@ fn check_place(
     overlaps::preconditions(target, others, inputs.clusters).map(drop)
 }
 
+/// The hub's record of an adopted copy. It is based on the description, but trusts the copy less if the claim or the
+/// listing shows changes since the description was written.
 fn new_home(
     inputs: &Inputs<'_>,
     description: &Description,
@@ -359,6 +367,7 @@ fn new_home(
         home_state::may_have_changed(&mut home);
         notes.push("a pass has changed it since it was described; the next sync completes it".to_owned());
     } else if let Some(path) = &contents.differing {
+        // Programs write to a copy that is the source, so a difference there is not damage.
         if copy.is_source {
             home_state::may_have_changed(&mut home);
         } else if home.state == HomeState::Ready {
@@ -412,6 +421,8 @@ fn take_cutover(
     notes: &mut Vec<String>,
 ) {
     let is_same = |known: &Cutover| description.cutover.as_ref().is_some_and(|it| it.time == known.time);
+    // The description replaces the hub's cutover only if it is the newer knowledge. A cutover that was made after the
+    // last adopted description stays.
     let overrides = match relation {
         Relation::Replaces => true,
         Relation::Newer(_) if !description.has_sources_of(&dataset.spec) => {
@@ -437,6 +448,8 @@ fn take_cutover(
             status.scan.request();
         }
     }
+    // The rest concerns a copy that was itself the source. If the dataset's cutover still points to it, the cutover
+    // gets this Storage's address and credentials. Otherwise it becomes an ordinary mirror.
     if !description.copy.is_source {
         return;
     }

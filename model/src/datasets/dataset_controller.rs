@@ -71,6 +71,8 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     if inputs.dataset.metadata.deletion_timestamp.is_some() {
         return next;
     }
+    // Each step reads what the earlier ones have written to `next`. First, drop state that has ended, and record what
+    // mounts and readers have reported.
     if inputs.dataset.cutover().is_none() {
         crate::copies::cutover::end(&mut next.status);
     }
@@ -80,11 +82,13 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     versions::start_history(&mut next.status, inputs.now);
     writes::record_change(inputs, &mut next.status);
     reader_requests::record(inputs, &mut next.status);
+    // Engines come before the scan, because a change of engine makes the sources be listed again.
     runtimes::plan(inputs, &mut next);
     folders::reconcile(inputs.dataset, &mut next.status);
     watches::read_queues(inputs, &mut next, |sources| scanners::in_order(inputs, sources).ok()?.into_iter().next());
     scan::plan(inputs, &mut next);
     versions::reported::record_scanned(&mut next.status);
+    // Plan the copies: their state, their owners, their removal and their descriptions.
     homes::reconcile(&mut next.status, inputs.storages, inputs.now);
     availability::reconcile(inputs.dataset, &mut next.status, inputs.storages, inputs.clusters, inputs.now);
     ownership::plan(inputs, &mut next);
@@ -93,6 +97,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     removals::carry_out(inputs, &mut next);
     descriptions::plan(inputs, &mut next);
     contents::plan(inputs, &mut next);
+    // Plan the readers. Caches and mounts need the pins, and the pins need the routes.
     let routes = routes::Routes::new(inputs, &next);
     complete_caches::find_last_copies(inputs, &routes, &mut next);
     complete_caches::confirm_sources(inputs, &routes, &mut next);
@@ -102,10 +107,12 @@ pub fn plan(inputs: &Inputs<'_>) -> Plan {
     watches::plan(inputs, &mut next);
     placed_claims::explain(inputs, &mut next);
     identities::explain(inputs, &mut next);
+    // No step after this one may add an assignment, because it would escape the check of the grants.
     granted::enforce(inputs, &mut next);
     complete_caches::record(inputs, &routes, &mut next);
     hold::confirm(inputs, &mut next);
     old_agents::explain(inputs, &mut next);
+    // Old versions are dropped only now, after the pins have marked those that are in use.
     versions::retention::apply(&inputs.dataset.metadata, &mut next.status, inputs.deletion_time);
     summary(inputs, &mut next.status, &next.cache_locations);
     next

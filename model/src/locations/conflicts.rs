@@ -64,6 +64,8 @@ pub(super) fn copy_to_continue<'a>(
     if let Some(own) = inputs.known.datasets.get(&dataset.metadata.name).and_then(with_copy) {
         return Ok(Some(own));
     }
+    // The copy at the target belongs to another dataset, if there is one. `differences` lists how that dataset's
+    // settings differ from the command's. It is `None` if the dataset has another source altogether.
     let differences = |owner: &'a Dataset| {
         let location = source_location(inputs)?;
         let difference = source::difference(inputs, owner, &source_at(inputs, owner, location)?, location);
@@ -79,6 +81,7 @@ pub(super) fn copy_to_continue<'a>(
     let differences = differences(owner);
     let what = match &differences {
         Some(differences) => format!("dataset {name}, which has other settings than this command ({differences})"),
+        // A command that only adds files can share the target with the copy of another source.
         None if inputs.only_adds() && !inputs.takes_over() => return Ok(None),
         None => source_text(inputs, owner),
     };
@@ -108,6 +111,8 @@ pub(super) fn copy_to_continue<'a>(
     let take_over = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
     let is_empty =
         (home.files == 0 && !home.root.is_empty()) || home.outage.as_ref().is_some_and(|outage| outage.is_missing());
+    // Without --take-over, the command continues a copy only if nothing can be lost: the copy keeps no versions, and it
+    // is either empty or a copy of the same source.
     if inputs.takes_over() {
         Ok(Some((owner, home)))
     } else if !home.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {

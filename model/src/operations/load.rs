@@ -107,6 +107,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     if status.operation.phase == OperationPhase::Executing {
         return running(inputs, status);
     }
+    // While the load waits, a failed scan is its problem. The earlier problem is put back first, so that `set_problem`
+    // keeps the time at which the trouble began.
     let earlier = status.operation.problem.clone();
     let mut plan = begin(inputs, status);
     let known = inputs.dataset.and_then(|dataset| dataset.status.as_ref());
@@ -152,6 +154,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if known.observed_generation != dataset.metadata.generation || known.root.is_none() {
         return wait(status, &unlisted::waiting_message(&known), None);
     }
+    // The request's id contains the load's uid, so the sources are listed once for this load, however often it is
+    // reconciled.
     if spec.load_metadata && !spec.common.dry_run {
         let request = format!("{}{}", rescan::BY_LOAD, inputs.operation.metadata.uid);
         if known.scan.rescan_handled != request {
@@ -165,6 +169,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         Err(unknown) => return fail(status, Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")),
     };
     status.version = pinned.map(|version| version.number);
+    // A version that no source or copy has any more is still loaded if some cluster caches it.
     if let Some(version) = pinned
         && inputs.is_version_gone
         && inputs.caches.is_empty()
@@ -187,6 +192,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             "" => format!("no cluster holds {what}: create a Placement, or mount it"),
             cluster => format!("cluster {cluster} does not hold {what}: place it there, or mount it"),
         };
+        // A real load waits for a Placement or a mount, whereas a dry run must answer now.
         let dry = spec.common.dry_run;
         return if dry { fail(status, Reason::NotHeld, &message) } else { wait(status, &message, None) };
     }
@@ -204,6 +210,17 @@ fn begin(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         status.operation.progress = sum(&status.clusters);
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was loaded");
     }
+    assign(inputs, status, dataset, holders)
+}
+
+/// Assigns the load to each of the `holders`: a cluster, and the root of the version that it caches.
+fn assign(
+    inputs: &Inputs<'_>,
+    mut status: DataLoadStatus,
+    dataset: &Dataset,
+    holders: Vec<(&String, &String)>,
+) -> Plan {
+    let spec = &inputs.operation.spec;
     let work = |(cluster, root): (&String, &String)| LoadWork {
         dataset: DatasetKey {
             namespace: dataset.metadata.namespace.clone(),
@@ -269,17 +286,12 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             // A finished cluster stays assigned until all are done.
             continue;
         }
-        let over = |load: &mut ClusterLoad, phase: OperationPhase, reason: Reason, message: String| {
-            load.phase = phase;
-            load.reason = reason;
-            load.message = message;
-        };
-        let failed = OperationPhase::Failed;
         let (Some(work), Some(root)) = (assignments.get_mut(&load.cluster), inputs.caches.get(&load.cluster)) else {
             let message = "the cluster does not hold the dataset any more".to_owned();
-            over(load, failed, Reason::NotHeld, message);
+            finish_cluster(load, OperationPhase::Failed, Reason::NotHeld, message);
             continue;
         };
+        // The cache has moved to another version. The load follows it, and ignores the reports about the old one.
         if work.root != *root {
             work.root.clone_from(root);
             continue;
@@ -287,22 +299,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
         let Some(report) = inputs.reports.get(&load.cluster).filter(|report| report.root == work.root) else {
             continue;
         };
-        load.progress = report.progress.clone();
-        load.page_cache_bytes = report.page_cache_bytes;
-        let problem = report.problem.as_ref();
-        match report.phase {
-            LoadPhase::Loading => {
-                load.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
-            }
-            LoadPhase::Done => over(load, OperationPhase::Complete, Reason::Unset, report.message.clone()),
-            LoadPhase::Failed => {
-                let (reason, message) = problem
-                    .map_or((Reason::Internal, "the agent gave no reason".to_owned()), |p| {
-                        (p.reason.clone(), p.message.clone())
-                    });
-                over(load, failed, reason, message);
-            }
-        }
+        apply_report(load, report);
     }
     let before = std::mem::replace(&mut status.operation.progress, sum(&status.clusters));
     let open: Vec<&ClusterLoad> = status.clusters.iter().filter(|load| !load.phase.is_final()).collect();
@@ -320,10 +317,11 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             if problems.is_empty() { earlier.unwrap_or_else(|| format!("in {}", names.join(", "))) } else { problems };
         return Plan { status, assignments, rescan: None };
     }
+    // Every cluster has finished. The first one that did not complete gives the load its reason.
     let all: Vec<&ClusterLoad> = status.clusters.iter().collect();
-    let bad = all.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
+    let failure = all.iter().find(|load| load.phase != OperationPhase::Complete).map(|load| load.reason.clone());
     let message = describe(&all);
-    match bad {
+    match failure {
         Some(reason) => finish(inputs, status, OperationPhase::Failed, reason, &message),
         None => {
             let loaded = record_version(inputs, &mut status);
@@ -331,6 +329,31 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
             finish(inputs, status, OperationPhase::Complete, Reason::Loaded, &message)
         }
     }
+}
+
+/// Updates one cluster's part of the load from its agent's report.
+fn apply_report(load: &mut ClusterLoad, report: &LoadReport) {
+    load.progress = report.progress.clone();
+    load.page_cache_bytes = report.page_cache_bytes;
+    let problem = report.problem.as_ref();
+    match report.phase {
+        LoadPhase::Loading => {
+            load.message = problem.map_or_else(String::new, |p| format!("{}: {}", p.reason, p.message));
+        }
+        LoadPhase::Done => finish_cluster(load, OperationPhase::Complete, Reason::Unset, report.message.clone()),
+        LoadPhase::Failed => {
+            let (reason, message) = problem.map_or((Reason::Internal, "the agent gave no reason".to_owned()), |p| {
+                (p.reason.clone(), p.message.clone())
+            });
+            finish_cluster(load, OperationPhase::Failed, reason, message);
+        }
+    }
+}
+
+fn finish_cluster(load: &mut ClusterLoad, phase: OperationPhase, reason: Reason, message: String) {
+    load.phase = phase;
+    load.reason = reason;
+    load.message = message;
 }
 
 /// Records the problem of the first unfinished (`open`) cluster that has one. An agent that retries reports no problem

@@ -114,6 +114,8 @@ fn begin(state: &mut State<'_>) -> Next {
     let known = &state.known;
     let reads_sources = operation.spec.version.is_empty() && known.rollback.is_none();
     let needs_sources = state.action.sync().follow.is_some() || operation.spec.mode == MigrateMode::Cutover;
+    // The first arm that applies decides. The first four actions make their own checks. The others must pass the
+    // refusals and waits that follow before they begin to copy.
     match state.action {
         MigrateAction::VerifyOldSource(_) => old_sources::begin(state, &dataset),
         MigrateAction::Verify(options) => check::verify(state, &dataset, options.repair),
@@ -143,6 +145,7 @@ fn begin(state: &mut State<'_>) -> Next {
         MigrateAction::Copy | MigrateAction::Sync(_) if reads_sources && volume::lists_for_itself(state, &dataset) => {
             begin_copy(state, &dataset)
         }
+        // The dataset has no version yet, or its spec has changed since the last scan.
         _ if (reads_sources && known.observed_generation != dataset.metadata.generation) || known.root.is_none() => {
             state.awaits_listing = reads_sources;
             location_sync::await_listing(state)
@@ -193,6 +196,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
         readers::record(state, &work, result);
         state.status.passes.comparing_seconds = result.times.map(|times| times.comparing_seconds);
     }
+    // The first arm that applies decides. Passes with a special purpose, failures that another route or source may
+    // overcome, and dry runs come first, so that the last arms see only the results of real copies.
     match work.task() {
         _ if work.writes_tables() => {
             relocation::ended(state, &report).err().unwrap_or_else(|| cutover::await_scan(state))

@@ -135,6 +135,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     if eligible.peek().is_none() && !inputs.grants.is_open() {
         refused.push(scope.refusal(Some(spec.cluster.as_str()).filter(|name| !name.is_empty())));
     }
+    // Clusters that reach the versions which the job names are tried first. Within each group, the ranking decides.
     let (near, far): (Vec<_>, Vec<_>) = eligible.partition(|at| volumes::reaches_named_versions(inputs, &at.cluster));
     let chosen = near.into_iter().chain(far).find(|candidate| match refusal(inputs, candidate) {
         Some(why) => {
@@ -146,6 +147,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
     let Some(chosen) = chosen else {
         let why = if refused.is_empty() { "there is none".to_owned() } else { refused.join("; ") };
         let message = format!("waiting for a cluster that can run it: {why}");
+        // A real job waits for a cluster, whereas a dry run must answer now.
         return if spec.common.dry_run { fail(status, Reason::NoCluster, &message) } else { wait(status, message) };
     };
     let cluster = &chosen.cluster;

@@ -87,6 +87,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         next.status.last_successful_time = next.status.last_successful_time.max(ended.finished_time);
     }
     if inputs.cancel {
+        // The operation ends only after its last run. From then on its own status is kept, instead of the run's that
+        // was copied above.
         next.cancel = active.iter().map(|&name| name.into()).collect();
         if active.is_empty() && inputs.status.phase != OperationPhase::Cancelled {
             next.status.finish(
@@ -107,6 +109,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
         Some(schedule) => by_clock(inputs, schedule, &mut runs),
         None => by_events(inputs, &mut runs),
     };
+    // A run is named after the second in which it was due, so the same time never starts two runs.
     let named = due.map(|due| (due, format!("{}-{}", inputs.name, due.as_second())));
     if let Some((due, name)) = named.filter(|(_, name)| !inputs.runs.iter().any(|run| run.name == *name)) {
         let policy = inputs.repetition.trigger.concurrency_policy.unwrap_or_default();
@@ -121,6 +124,7 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
             if policy == ConcurrencyPolicy::Replace {
                 next.cancel.clone_from(&runs.active);
             }
+            // This run answers every event so far, so none of them starts another run.
             runs.decided_time = Some(due);
             for (seen, current) in runs.seen.iter_mut().zip(inputs.events).filter(|(_, current)| !current.is_empty()) {
                 seen.clone_from(current);

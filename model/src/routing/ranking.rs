@@ -144,6 +144,7 @@ fn evaluate(
 ) -> Candidate {
     candidate.fits = refused.is_none();
     candidate.reasons.extend(refused);
+    // A cluster that has everything cached needs no route, so it fits even if it cannot reach the sources.
     if candidate.missing_bytes == 0 {
         candidate.reasons.push("has the whole dataset cached".to_owned());
         return candidate;
@@ -189,6 +190,7 @@ fn evaluate(
     let read = |site| {
         bandwidth::leg(inputs.links, inputs.clusters, LegKind::Read, &Site { assumed: false, ..site }, &agent, bytes)
     };
+    // It is not known how the missing bytes are spread over the sources, so all are priced at the most expensive one.
     let dearest = origins.into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
     let forecast = bandwidth::forecast(inputs.links, inputs.clusters, dearest.as_slice());
     (candidate.seconds, candidate.cost) = (forecast.seconds, dearest.and_then(|leg| leg.link.and(leg.cost)));

@@ -93,6 +93,64 @@ impl DataRestoreSpec {
 }
 
 impl DataRestore {
+    /// Requires exactly one target: a Storage, or a directory on a member's machine.
+    fn check_target(&self, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        match (&self.spec.directory, self.spec.storage.is_empty()) {
+            (None, true) => errors.required(&spec.key("storage"), "a Storage, or spec.directory"),
+            (Some(_), false) => errors.push(&spec.key("directory"), "cannot be set together with spec.storage"),
+            (Some(directory), true) => {
+                let at = spec.key("directory");
+                if directory.cluster.is_empty() {
+                    errors.required(&at.key("cluster"), "the member whose machine has the directory");
+                }
+                let path = directory.path.as_str();
+                let is_dots = |part: &str| part == "." || part == "..";
+                if !path.starts_with('/')
+                    || path.trim_matches('/').is_empty()
+                    || path.split('/').any(is_dots)
+                    || path.contains('\0')
+                {
+                    errors.invalid(&at.key("path"), path, "must be an absolute path other than / without '.' and '..'");
+                }
+            }
+            (None, false) => {}
+        }
+    }
+
+    /// Rejects changes to what is restored and where. Only the settings that control how and when it runs may change.
+    fn check_update(&self, old: &Self, errors: &mut FieldErrors) {
+        let spec = Path::root("spec");
+        // The fields that may change are blanked, so that the comparison ignores them.
+        let fixed_part = |spec: &DataRestoreSpec| DataRestoreSpec {
+            parallelism: None,
+            dataset: spec.dataset.clone(),
+            repository: spec.repository.clone(),
+            snapshot: spec.snapshot.clone(),
+            from_dataset: spec.from_dataset.clone(),
+            paths: spec.paths.clone(),
+            storage: spec.storage.clone(),
+            directory: spec.directory.clone(),
+            common: CommonSpec {
+                cancel: false,
+                pause: false,
+                priority: None,
+                ttl_seconds_after_finished: None,
+                policy: String::new(),
+                schedule: String::new(),
+                trigger: None,
+                dry_run: spec.common.dry_run,
+            },
+        };
+        let changes_policy = old.repetition().is_none() != self.repetition().is_none();
+        if fixed_part(&old.spec) != fixed_part(&self.spec) || changes_policy {
+            errors.push(&spec, "cannot be changed: create another operation");
+        }
+        if old.spec.common.cancel && !self.spec.common.cancel {
+            errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
+        }
+    }
+
     /// Rejects settings that a recurring restore cannot have.
     fn check_repetition(&self, errors: &mut FieldErrors) {
         let spec = Path::root("spec");
@@ -171,58 +229,13 @@ impl Resource for DataRestore {
                 errors.invalid(&spec.key("paths").index(i), path, problem);
             }
         }
-        match (&self.spec.directory, self.spec.storage.is_empty()) {
-            (None, true) => errors.required(&spec.key("storage"), "a Storage, or spec.directory"),
-            (Some(_), false) => errors.push(&spec.key("directory"), "cannot be set together with spec.storage"),
-            (Some(directory), true) => {
-                let at = spec.key("directory");
-                if directory.cluster.is_empty() {
-                    errors.required(&at.key("cluster"), "the member whose machine has the directory");
-                }
-                let path = directory.path.as_str();
-                let odd = |part: &str| part == "." || part == "..";
-                if !path.starts_with('/')
-                    || path.trim_matches('/').is_empty()
-                    || path.split('/').any(odd)
-                    || path.contains('\0')
-                {
-                    errors.invalid(&at.key("path"), path, "must be an absolute path other than / without '.' and '..'");
-                }
-            }
-            (None, false) => {}
-        }
+        self.check_target(errors);
         if self.spec.parallelism.is_some_and(|n| n == 0 || n > MAX_STREAMS) {
             errors.push(&spec.key("parallelism"), format!("must be between 1 and {MAX_STREAMS}"));
         }
         self.check_repetition(errors);
         if let Some(old) = old {
-            let may_change = |spec: &DataRestoreSpec| DataRestoreSpec {
-                parallelism: None,
-                dataset: spec.dataset.clone(),
-                repository: spec.repository.clone(),
-                snapshot: spec.snapshot.clone(),
-                from_dataset: spec.from_dataset.clone(),
-                paths: spec.paths.clone(),
-                storage: spec.storage.clone(),
-                directory: spec.directory.clone(),
-                common: CommonSpec {
-                    cancel: false,
-                    pause: false,
-                    priority: None,
-                    ttl_seconds_after_finished: None,
-                    policy: String::new(),
-                    schedule: String::new(),
-                    trigger: None,
-                    dry_run: spec.common.dry_run,
-                },
-            };
-            let changes_policy = old.repetition().is_none() != self.repetition().is_none();
-            if may_change(&old.spec) != may_change(&self.spec) || changes_policy {
-                errors.push(&spec, "cannot be changed: create another operation");
-            }
-            if old.spec.common.cancel && !self.spec.common.cancel {
-                errors.push(&spec.key("cancel"), "cannot be undone: create another operation");
-            }
+            self.check_update(old, errors);
         }
     }
 }

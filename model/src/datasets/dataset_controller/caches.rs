@@ -34,6 +34,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
     let sources = route::sources(dataset, inputs.storages);
     for (cluster, mut desired) in desired_caches::collect(inputs, routes, pins, next) {
         let known = inputs.clusters.get(&cluster);
+        // Pods on Kubernetes read through PersistentVolumeClaims instead of DatasetMounts.
         let has_claims = known.is_some_and(|known| !mountable::can_mount(known));
         let lost_tags = if has_claims { notices::settle_tags(&next.status, &mut desired) } else { Vec::new() };
         let notices = if has_claims && known.is_some_and(|known| features::supports(known, features::RELEASED_CACHES)) {
@@ -41,6 +42,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
         } else {
             Default::default()
         };
+        // Find the version that follows the dataset. It is also looked up for a pin of the current version, but such a
+        // cache has no use for an older substitute, and does not fail if there is none.
         let is_wanted = desired.follows || desired.versions.contains_key(&next.status.version);
         let objects = if is_wanted { objects_version(next, &cluster) } else { None };
         let found =
@@ -71,6 +74,7 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
             let route = held.version.and_then(|number| pins.route(&cluster, number));
             (held.route, held.relay) = explain_route(route, &mut held.phase, &mut held.message);
         }
+        // The status has room for one message, so the most fundamental problem takes precedence.
         if next.status.root.is_none() {
             status.message = unlisted::waiting_message(&next.status);
         } else if let Some(why) = failure {
@@ -157,27 +161,11 @@ fn cache_work(
     mut main: CacheWork,
 ) -> CacheWork {
     let mut placements = if main.only_pinned { Vec::new() } else { desired.placements.clone() };
-    let mut versions = Vec::new();
-    for version in desired.versions.values().rev() {
-        let DesiredVersion { pin, placements: own, references, is_mounted_by_alias, .. } = version;
-        if pin.root == main.root {
-            placements.extend(own);
-            // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
-            // out so that the assignment does not change.
-            let has_same_route = pin.sources == main.sources && pin.relayed == main.relayed;
-            if !main.only_pinned && has_same_route && references.is_empty() && !is_mounted_by_alias {
-                continue;
-            }
-        }
-        let (paths, references) = (version.paths(), references.iter().cloned().collect());
-        versions.push(PinnedVersion {
-            on_demand: paths.is_none(),
-            paths: paths.unwrap_or_default(),
-            references,
-            released: version.is_released,
-            ..pin.clone()
-        });
+    // A Placement that pins the main version also decides what is prefetched of that version.
+    for version in desired.versions.values().rev().filter(|version| version.pin.root == main.root) {
+        placements.extend(&version.placements);
     }
+    let versions = pinned_versions(desired, &main);
     let is_last_copy = desired.versions.values().any(|version| version.is_last_copy && version.pin.root == main.root);
     let paths = if is_last_copy { Some(Vec::new()) } else { placed_paths(&placements) };
     let is_placed = paths.is_some() || versions.iter().any(|version| !version.on_demand);
@@ -189,6 +177,7 @@ fn cache_work(
     // A placed dataset is cached in full on every node, and an external engine has its own limits.
     let Limits { replicas, worker_nodes, quota_bytes } =
         if is_placed || external.is_some() { Limits::default() } else { desired.limits.clone() };
+    // Pods get write targets only if this cluster can write to them. Otherwise the volume is read-only, with a reason.
     let targets = writes::volume_write_targets(inputs.dataset, &next.status, engine.map(|(work, _)| work));
     let reach = write_reach::find(inputs, &next.status, cluster, &targets.endpoints, &main);
     main.probes.extend(reach.probe);
@@ -232,6 +221,31 @@ fn cache_work(
         hold: hold.map(|hold| hold.id.clone()),
         ..main
     }
+}
+
+/// The pinned versions that the cache assignment `main` lists, newest first.
+fn pinned_versions(desired: &DesiredCache<'_>, main: &CacheWork) -> Vec<PinnedVersion> {
+    let mut versions = Vec::new();
+    for version in desired.versions.values().rev() {
+        let DesiredVersion { pin, references, is_mounted_by_alias, .. } = version;
+        if pin.root == main.root {
+            // A pin that adds no references or sources to the cache of the current version, as for most jobs, is left
+            // out so that the assignment does not change.
+            let has_same_route = pin.sources == main.sources && pin.relayed == main.relayed;
+            if !main.only_pinned && has_same_route && references.is_empty() && !is_mounted_by_alias {
+                continue;
+            }
+        }
+        let (paths, references) = (version.paths(), references.iter().cloned().collect());
+        versions.push(PinnedVersion {
+            on_demand: paths.is_none(),
+            paths: paths.unwrap_or_default(),
+            references,
+            released: version.is_released,
+            ..pin.clone()
+        });
+    }
+    versions
 }
 
 fn requested_verification<'a>(inputs: &Inputs<'a>) -> Option<&'a String> {

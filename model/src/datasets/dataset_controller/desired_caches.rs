@@ -65,6 +65,7 @@ impl<'a> DesiredCache<'a> {
     }
 }
 
+/// What each cluster's cache should hold, by the cluster's name.
 pub(super) fn collect<'a>(
     inputs: &Inputs<'a>,
     routes: &Routes<'_>,
@@ -87,6 +88,7 @@ pub(super) fn collect<'a>(
             Some(Err(_)) => {}
         }
     }
+    // A Kubernetes cluster that has registered the Dataset with a runtime caches it, within that runtime's limits.
     if let Some(cluster) = registration::cluster_of(inputs.dataset)
         && !inputs.dataset.spec.runtimes.is_empty()
         && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
@@ -101,6 +103,36 @@ pub(super) fn collect<'a>(
             cache.placements.push(placement);
         }
     }
+    add_pinned_placements(inputs, pins, next, &mut desired);
+    for (cluster, pin) in &pins.jobs {
+        desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
+    }
+    // This comes last, so that only what nothing else asks for counts as released.
+    for (cluster, pin) in &pins.claimed {
+        let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
+        if version.references.insert(pin.number.to_string()) {
+            version.is_released = true;
+        }
+    }
+    for (cluster, pin) in &pins.last_copies {
+        desired.entry(cluster.clone()).or_default().kept_version(pin).is_last_copy = true;
+    }
+    // Pods that may still use the current version keep it cached, even if nothing else asks for it any more.
+    for (cluster, _) in routes.claimed().filter(|(_, claimed)| claimed.current) {
+        let cache = desired.entry(cluster.to_owned()).or_default();
+        cache.is_released = !cache.follows;
+        cache.follows = true;
+    }
+    desired
+}
+
+/// Adds the versions that Placements name. A Placement whose version cannot be served is recorded as refused.
+fn add_pinned_placements<'a>(
+    inputs: &Inputs<'a>,
+    pins: &Pins<'a>,
+    next: &Plan,
+    desired: &mut BTreeMap<String, DesiredCache<'a>>,
+) {
     for (placement, cluster, pin) in &pins.placements {
         let cache = desired.entry((*cluster).to_owned()).or_default();
         let refused = |phase: &str, message: &str| VersionCacheStatus {
@@ -130,25 +162,6 @@ pub(super) fn collect<'a>(
             }
         }
     }
-    for (cluster, pin) in &pins.jobs {
-        desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
-    }
-    // This comes last, so that only what nothing else asks for counts as released.
-    for (cluster, pin) in &pins.claimed {
-        let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
-        if version.references.insert(pin.number.to_string()) {
-            version.is_released = true;
-        }
-    }
-    for (cluster, pin) in &pins.last_copies {
-        desired.entry(cluster.clone()).or_default().kept_version(pin).is_last_copy = true;
-    }
-    for (cluster, _) in routes.claimed().filter(|(_, claimed)| claimed.current) {
-        let cache = desired.entry(cluster.to_owned()).or_default();
-        cache.is_released = !cache.follows;
-        cache.follows = true;
-    }
-    desired
 }
 
 /// The paths that these Placements prefetch. An empty list means all paths, and `None` means that nothing is

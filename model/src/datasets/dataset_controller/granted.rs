@@ -21,6 +21,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     next.status.outside.clear();
     let grants = &*inputs.registry.grants;
     let mut objects = inputs.mounts.iter().map(|mount| &mount.metadata).chain([&inputs.dataset.metadata]);
+    // While everything is granted to everyone and no object is confined, there is nothing to enforce.
     if grants.is_open()
         && !has_users_runtime(inputs)
         && !objects.any(|object| Boundary::of(grants, inputs.clusters, object).is_confined())
@@ -34,6 +35,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     for (cluster, WorkById(mut work)) in std::mem::take(&mut next.assignments) {
         let is_its = |it: &&DatasetMount| matches!(&work, Work::Mount(work) if work.mount == it.metadata.uid);
         let mount = inputs.mounts.iter().copied().find(is_its);
+        // A mount is judged by the rights of its own creator, and all other work by those of the dataset's creator.
         let mut boundary =
             Boundary::of(grants, inputs.clusters, mount.map_or(&inputs.dataset.metadata, |it| &it.metadata));
         let unwritable = confine(inputs, &boundary, &cluster, &mut work);
@@ -53,6 +55,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
                 let admitted = boundary.admit(&cluster, &work, false);
                 next.assignments.extend(admitted.map(|work| (cluster, WorkById(work.into_owned()))));
             }
+            // The refusal of a relay is shown on the cache that reads through it; see `refused_relays`.
             Some(_) if matches!(work, Work::Serve(_)) => {}
             // A refused watch is dropped without a message, because scans and passes report the missing grant.
             Some(_) if matches!(work, Work::Watch(_)) => {}
@@ -76,7 +79,17 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
             },
         }
     }
+    // A relay is not needed once the cache that reads through it has been refused.
     next.assignments.retain(|(_, work)| !matches!(&work.0, Work::Serve(serve) if unserved.contains_key(&serve.peer)));
+    show_refusals(inputs, next, unserved);
+    if !grants.is_open() {
+        next.status.outside = outside(inputs, next);
+    }
+}
+
+/// Shows in the status of each engine and CacheLocation why its cluster was refused. `unserved` has the reasons by
+/// cluster. The CacheLocation is dropped instead if the namespace may not choose that cluster at all.
+fn show_refusals(inputs: &Inputs<'_>, next: &mut Plan, mut unserved: BTreeMap<String, String>) {
     for engine in &mut next.status.engines {
         if let Some(why) = unserved.get(&engine.cluster) {
             (engine.ready, engine.message) = (false, why.clone());
@@ -89,9 +102,6 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
         location.status = Some(CacheLocationStatus { engine, phase, message: why, ..Default::default() });
         inputs.scope().may_choose(&location.spec.cluster)
     });
-    if !grants.is_open() {
-        next.status.outside = outside(inputs, next);
-    }
 }
 
 /// The missing grants of relays, by the cluster that reads. A cache ends with the grant of its source, also if another

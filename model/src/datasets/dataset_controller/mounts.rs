@@ -43,6 +43,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
             }
             _ => writes::wants_to_write(inputs, mount).then(|| writes::write_targets(inputs, &next.status, mount)),
         };
+        // The first arm that applies decides. Obstacles that affect any mount come first. Then come the three kinds of
+        // mount: of a named version, with write targets, and read-only of the version that follows the dataset.
         let current = match (inputs.clusters.get(cluster), &followed) {
             _ if is_of_earlier_dataset(mount, inputs.dataset) => fails("its dataset was deleted".to_owned()),
             (None, ..) => waits(format!("cluster \"{cluster}\" is not registered")),
@@ -53,23 +55,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
                 "mount \"{}\" already uses this directory",
                 earlier.map(|other| other.metadata.name.as_str()).unwrap_or_default()
             )),
-            _ if !mount.spec.version.is_empty() => match pins.mounts.get(mount.metadata.name.as_str()) {
-                None => waits("it is being deleted".to_owned()),
-                Some(Err(Refusal::Waits(message))) => waits(message.clone()),
-                Some(Err(Refusal::Fails(message))) => fails(message.clone()),
-                Some(Err(Refusal::NoVersion(reason, message))) => {
-                    status.reason = reason.clone();
-                    fails(message.clone())
-                }
-                Some(Ok(pin)) => {
-                    let root = pins::mounted_root(mount, pin);
-                    let work =
-                        Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root, &pin.sources) });
-                    let reported = assign(inputs, next, mount, work, &mut status);
-                    (status.version, status.root) = (Some(pin.number), Some(root.clone()));
-                    once_readable(mount, pins.route(cluster, pin.number), reported)
-                }
-            },
+            _ if !mount.spec.version.is_empty() => assign_pinned(inputs, pins, next, mount, &mut status),
             _ if (targets.is_some() || matches!(followed, Some(Err(_))))
                 && let Some(advice) = missing_engine(inputs, next, cluster) =>
             {
@@ -92,6 +78,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
             (_, Some(Ok(followed))) => {
                 let work = Work::Mount(read_only(inputs, next, mount, &followed.root, &followed.route.endpoints()));
                 let reported = assign(inputs, next, mount, work, &mut status);
+                // A working mount of an outdated version says why it does not show the current one.
                 match (once_readable(mount, Some(&followed.route), reported), &followed.outdated) {
                     ((DatasetMountPhase::Mounted, _), Some(why)) => (DatasetMountPhase::Mounted, why.clone()),
                     (reported, _) => reported,
@@ -103,6 +90,33 @@ pub(super) fn plan(inputs: &Inputs<'_>, routes: &Routes<'_>, pins: &Pins<'_>, ne
     }
 }
 
+/// Assigns a mount that names a version, unless that version cannot be served. Returns the mount's phase and message.
+fn assign_pinned(
+    inputs: &Inputs<'_>,
+    pins: &Pins<'_>,
+    next: &mut Plan,
+    mount: &DatasetMount,
+    status: &mut DatasetMountStatus,
+) -> (DatasetMountPhase, String) {
+    match pins.mounts.get(mount.metadata.name.as_str()) {
+        None => (DatasetMountPhase::Pending, "it is being deleted".to_owned()),
+        Some(Err(Refusal::Waits(message))) => (DatasetMountPhase::Pending, message.clone()),
+        Some(Err(Refusal::Fails(message))) => (DatasetMountPhase::Failed, message.clone()),
+        Some(Err(Refusal::NoVersion(reason, message))) => {
+            status.reason = reason.clone();
+            (DatasetMountPhase::Failed, message.clone())
+        }
+        Some(Ok(pin)) => {
+            let root = pins::mounted_root(mount, pin);
+            let work = Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root, &pin.sources) });
+            let reported = assign(inputs, next, mount, work, status);
+            (status.version, status.root) = (Some(pin.number), Some(root.clone()));
+            once_readable(mount, pins.route(&mount.spec.cluster, pin.number), reported)
+        }
+    }
+}
+
+/// Whether the files at a write target have owners of their own, unlike the objects in a bucket.
 fn has_owners(target: &Endpoint) -> bool {
     target.uri.is_folder() || target.uri.is_engine()
 }

@@ -60,10 +60,13 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
     let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
     for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
         let pin = resolver.mount(mount);
+        // A mount keeps its version in use even while that version cannot be served.
         in_use.extend(pin.as_ref().ok().map(|pin| pin.number).or_else(|| mount.status.as_ref()?.version));
         pins.mounts.insert(&mount.metadata.name, pin);
     }
     for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| !placement.spec.version.is_empty()) {
+        // The resolved number is remembered, so that the Placement stays at its version if a tag moves later. The key
+        // contains the reference, so that an edit of the Placement resolves it again.
         let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
         let known = next.status.placed_versions.get(&id).copied();
         let (version, mut number) = (resolver.version(&placement.spec.version, known), known);
@@ -88,6 +91,7 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
             pins.claimed.extend(resolver.serve(version, cluster, true).ok().map(|pin| (cluster, pin)));
         }
     }
+    // If caches may be the last places that have a version, one of them is made to keep it.
     let may_be_last = |version: &&Version| {
         last_caches::outlives_placement(&next.status, version) || complete_caches::awaits_scan(&next.status, version)
     };
@@ -167,6 +171,8 @@ impl<'a> Resolver<'a> {
         found.map_err(|unknown| no_version(Reason::NoSuchVersion, &format!("dataset \"{name}\" {unknown}")))
     }
 
+    /// Pins a version in a cluster, and records the route by which the cluster reads it. With `is_existing`, the
+    /// version was pinned before, and stays pinned even if the cluster reaches no place that has all of it.
     fn serve(&mut self, version: &Version, cluster: &str, is_existing: bool) -> Pin {
         let Inputs { storages, clusters, .. } = *self.inputs;
         let needed = [features::VERSIONS.to_owned()];
@@ -207,6 +213,7 @@ impl<'a> Resolver<'a> {
         };
         let sources = route.endpoints();
         let needs_engine = sources.iter().any(|source| source.uri.is_engine());
+        // An engine that stands between the cluster and the files knows nothing of versions, so it cannot serve a pin.
         let engine = runtimes::assigned(self.plan, cluster)
             .filter(|(_, access)| *access == Access::Socket || (*access != Access::Cached && needs_engine));
         let fluid = registration::is_served_by_fluid(dataset, cluster).then_some("Fluid");

@@ -38,6 +38,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         let (scope, is_enabled) = (Scope { trusted: Some(runtime.is_trusted), ..inputs.scope() }, !clusters.is_empty());
         clusters.retain(|cluster| scope.may_use(cluster, runtime.cluster.is_some()));
         let mut refusal = (is_enabled && clusters.is_empty()).then(|| scope.refusal(runtime.cluster.as_deref()));
+        // The best cluster that can run the engine becomes the primary. Others run it only if they use the dataset.
         let mut has_primary = false;
         for cluster in clusters {
             if has_primary && !in_use.contains(cluster) {
@@ -52,6 +53,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
                 Err(why) => refusal = refusal.or(Some(why)),
             }
         }
+        // No cluster runs this engine, so the condition must say why, and what serves the dataset instead.
         if !has_primary {
             let mut fallback = engines::fallback(dataset, &refusal.unwrap_or_else(|| runtime.not_enabled()));
             if definition.access == Access::Cached

@@ -105,9 +105,11 @@ impl Candidate<'_> {
     }
 }
 
+/// Chooses the Storages of one rule, at most one in each failure domain.
 pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
     let (mut candidates, mut reasons) = candidates(state, request);
     let wanted = request.spec.copies as usize;
+    // The Storages that were chosen before come first, so that copies do not move whenever the ranking changes.
     let earlier = state.protection.rules.iter().find(|known| known.rule == request.name);
     let earlier = earlier.map(|known| known.storages.clone()).unwrap_or_default();
     let mut kept: Vec<Candidate<'_>> = candidates.extract_if(.., |it| earlier.contains(it.name())).collect();
@@ -121,12 +123,15 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
             candidates.push(candidate)
         }
     }
+    // Fill the remaining places with the best candidates that can take a copy now.
     while chosen.len() < wanted
         && let Some(at) = candidates.iter().position(|it| it.obstacle.is_none() && fits(&chosen, it))
     {
         chosen.push(candidates.remove(at));
     }
 
+    // Replace the Storages that have been unreachable or failing for too long. Each one is taken out of `chosen` while
+    // it is examined, so that its substitute may be in the same failure domain.
     let mut outages = Vec::new();
     for at in 0..chosen.len() {
         let held = chosen.remove(at);
@@ -151,6 +156,7 @@ pub(super) fn choose(state: &mut State<'_>, request: &Request) -> Choice {
         chosen.insert(at, held);
     }
 
+    // Every candidate that is left gets a reason, which the user sees if there are too few Storages.
     for other in candidates {
         let why = other.obstacle.clone().unwrap_or_else(|| match chosen.iter().find(|it| it.domain == other.domain) {
             Some(rival) => format!("it has the same {} as {}", request.spec.spread_by, rival.name()),
@@ -210,6 +216,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
             Ok(domain) => {
                 let back = storage.status.as_ref().and_then(|status| status.recovered_time);
                 let settled = back.and_then(|time| time.checked_add(request.spec.replace_after().min(SETTLE)).ok());
+                // `has_passed` schedules another reconcile, which is useful only if some Storage may need a substitute.
                 let is_waited_for = inputs.storages.values().any(|other| other.outage().is_some());
                 let is_settled =
                     settled.is_none_or(|time| time <= inputs.now || (is_waited_for && state.has_passed(time)));
@@ -226,7 +233,26 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
         }
     }
 
-    let sources = if spread_by.is_empty() { Vec::new() } else { route::own_sources(&state.dataset, inputs.storages) };
+    let beside_source = source_domains(state, spread_by, &sites, &found);
+    let rank = |it: &Candidate<'_>| {
+        let (spec, used) = (&it.storage.spec, (inputs.used_bytes)(it.name()));
+        // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
+        // same.
+        let has_any = state.status().homes.iter().any(|home| home.storage == *it.name());
+        let reuse = if request.follows() { !it.has_copy } else { has_any };
+        // Non-negative floats sort in the same order as their bit patterns.
+        let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
+        let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
+        (beside_source.contains(&it.domain), reuse, !it.is_settled, price, std::cmp::Reverse(room), used)
+    };
+    found.sort_by_cached_key(rank);
+    (found, reasons)
+}
+
+/// The failure domains of the dataset's sources. A copy in one of them could be lost together with the sources.
+fn source_domains(state: &State<'_>, spread_by: &str, sites: &Sites<'_>, found: &[Candidate<'_>]) -> Vec<String> {
+    let sources =
+        if spread_by.is_empty() { Vec::new() } else { route::own_sources(&state.dataset, state.inputs.storages) };
     let endpoints = sources.iter().flat_map(|source| source.endpoints.iter().zip(sites.of_source(source)));
     let mut beside_source: Vec<String> = endpoints
         .filter(|(_, site)| site.is_known())
@@ -243,19 +269,7 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
     if beside_source.is_empty() && on_same_server.iter().all(|it| it.domain == on_same_server[0].domain) {
         beside_source.extend(on_same_server.first().map(|it| it.domain.clone()));
     }
-    let rank = |it: &Candidate<'_>| {
-        let (spec, used) = (&it.storage.spec, (inputs.used_bytes)(it.name()));
-        // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
-        // same.
-        let has_any = state.status().homes.iter().any(|home| home.storage == *it.name());
-        let reuse = if request.follows() { !it.has_copy } else { has_any };
-        // Non-negative floats sort in the same order as their bit patterns.
-        let price = spec.price_per_gb_month.map_or(u64::MAX, |price| price.abs().to_bits());
-        let room = spec.capacity_bytes.map_or(u64::MAX, |capacity| capacity.saturating_sub(used));
-        (beside_source.contains(&it.domain), reuse, !it.is_settled, price, std::cmp::Reverse(room), used)
-    };
-    found.sort_by_cached_key(rank);
-    (found, reasons)
+    beside_source
 }
 
 /// The failure domain of a site or Storage: its value for the rule's `spreadBy`.

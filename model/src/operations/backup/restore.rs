@@ -146,6 +146,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     ) {
         Ok(route) => route,
         Err(none) if none.may_change => {
+            // An agent may still become available, so the restore waits. The problem keeps its start time.
             status.operation.problem = earlier_problem;
             hold_up::wait_for_agent(&mut status.operation, &none.reasons, inputs.now);
             return Plan { status, assignment: None, dataset: None, remove_finalizer: false };
@@ -160,17 +161,30 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
     status.uri = target.uri.to_string();
     let message = format!("{} from {} by {}", route.name, route.source.what, route.executor);
     status.operation.begin(&route.executor, message, inputs.now);
+    // A dry run ends only here, so that it reports a missing route or an overlap as a real restore would.
     if spec.common.dry_run {
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, "planned only: nothing was restored");
     }
+    let work = restore_work(inputs, route.source.endpoints.clone(), target, preconditions);
+    Plan { status, assignment: Some((route.executor, work)), dataset: None, remove_finalizer: false }
+}
+
+/// The assignment that restores the snapshot from the repository at `sources` to `target`.
+fn restore_work(
+    inputs: &Inputs<'_>,
+    sources: Vec<Endpoint>,
+    target: Endpoint,
+    preconditions: Preconditions,
+) -> RestoreWork {
+    let spec = &inputs.operation.spec;
     let metadata = &inputs.operation.metadata;
     let (namespace, name) = spec.origin(&metadata.namespace);
     let uid = inputs.dataset.map_or_else(String::new, |dataset| dataset.metadata.uid.clone());
-    let work = RestoreWork {
+    RestoreWork {
         copy: MigrateWork {
             dataset: DatasetKey { namespace: metadata.namespace.clone(), name: spec.dataset.clone(), uid },
             operation: metadata.uid.clone(),
-            sources: route.source.endpoints.clone(),
+            sources,
             root: None,
             target,
             allowance: None,
@@ -188,8 +202,7 @@ fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
         incarnations: BTreeMap::new(),
         origin: (namespace.to_owned(), name.to_owned()),
         paths: spec.paths.clone(),
-    };
-    Plan { status, assignment: Some((route.executor, work)), dataset: None, remove_finalizer: false }
+    }
 }
 
 /// The preconditions of the restore: the places that the target must not overlap and, for a new copy, its claim.
@@ -247,6 +260,7 @@ fn target(inputs: &Inputs<'_>) -> Result<(Storage, Endpoint), (Reason, String)> 
 }
 
 fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, work: &RestoreWork, stop: bool) -> Plan {
+    // The Storage or the repository may have been edited since the work was assigned, for example to change a Secret.
     let mut work = work.clone();
     work.copy.target = route::refreshed_target(&work.copy.target, inputs.storages.get(&inputs.operation.spec.storage));
     for source in &mut work.copy.sources {
@@ -269,6 +283,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
     };
     let copy = &report.copy;
     let problem = copy.problem.as_ref();
+    // `stop` means that the user has cancelled or deleted the restore. `cancelling` means that the agent has been told
+    // to remove its output, which also happens when the hub rejects the result.
     let cancelling = work.copy.cancel;
     if let Some((phase, message)) = not_cleaned_up(&work.copy, problem, stop) {
         return finish(inputs, status, phase, Reason::NotCleanedUp, &message);
@@ -291,6 +307,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
             "stopped, and its partial output was removed",
         ),
         MigratePhase::Discarded => {
+            // The hub itself had the output removed, and recorded why in the status at that time.
             let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
             finish(inputs, status, OperationPhase::Failed, reason, &message)
         }
@@ -299,6 +316,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
                 .map_or((Reason::Internal, "the agent gave no reason"), |p| (p.reason.clone(), p.message.as_str()));
             finish(inputs, status, OperationPhase::Failed, reason, message)
         }
+        // Progress is not recorded, because it would overwrite the reason for the failure.
         _ if cancelling && !stop => keep(status, true),
         phase => {
             status.operation.record_progress(phase_reason(phase, stop), &copy.progress, problem);
@@ -333,6 +351,7 @@ fn complete(
     } else {
         (OperationPhase::Complete, Reason::Restored)
     };
+    // A plain directory does not become a copy of the dataset, so there is nothing to record.
     if spec.directory.is_some() {
         return Ok(finish(inputs, status, phase, reason, &message));
     }
@@ -347,6 +366,7 @@ fn complete(
     }
     let listed_as = report.copy.result.as_ref().and_then(|result| result.listed_as.as_deref());
     let version = Found { manifest: &version, listed_as, cause: Cause::Restore, time: inputs.now };
+    // The assignment has the dataset's uid from when the restore began, or an empty uid if there was no dataset.
     let mut dataset = match inputs.dataset {
         Some(dataset) if dataset.metadata.uid == work.copy.dataset.uid => {
             let mut dataset = dataset.clone();

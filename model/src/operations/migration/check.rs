@@ -41,6 +41,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
             && (!home.keeping.is_former_source || operation.target().is_some())
     };
     let mut homes: Vec<Home> = state.known.homes.iter().filter(is_chosen).cloned().collect();
+    // `homes` holds clones, so each copy that is taken over is also written back to the dataset's status.
     if preconditions::takes_over(state) {
         for home in homes.iter_mut().filter(|home| Hold::of(home).is_some()) {
             claims::take_over(home, state.inputs.now);
@@ -57,6 +58,7 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
         let place = operation.target().map_or("any Storage".to_owned(), |name| format!("Storage {name}"));
         return state.fail(Reason::NoCopy, &format!("the dataset has no copy in {place}"));
     }
+    // `check` returns at once for a copy that is done, so each reconcile gets as far as the first unfinished copy.
     for home in &homes {
         if let Err(next) = check(state, dataset, home, MigrateVerify::ReadBack, repair) {
             return next;
@@ -80,6 +82,8 @@ pub(super) fn verify(state: &mut State<'_>, dataset: &Dataset, repair: bool) -> 
     state.status.operation.notes =
         homes.iter().flat_map(|home| [describe_lack(home), describe_unchecked(home)]).flatten().collect();
     let has = |result| copies.iter().any(|copy| copy.result == result);
+    // The worst finding decides the result: damage, then lost files of kept versions, then copies that were not
+    // checked.
     if has(CheckResult::Damaged) {
         let is_damaged = copies.iter().any(|copy| copy.result == CheckResult::Damaged && !is_changed_source(copy));
         if is_damaged && !repair {

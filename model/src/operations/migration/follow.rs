@@ -189,6 +189,7 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     let is_quiet = is_complete && has_found_nothing(state);
     let status = &mut state.status;
     let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
+    // `rested_time` keeps changes that need a full listing from starting passes back to back.
     let follows = if is_complete { pass.and_then(|pass| pass.follows.as_ref()) } else { None };
     let began = pass.map(|pass| pass.assigned).or(status.passes.round_time.take()).unwrap_or(now);
     let pace = pace(operation, seconds(began, now));

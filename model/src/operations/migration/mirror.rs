@@ -21,6 +21,7 @@ use crate::text::count;
 use crate::transfer::{Limit, Refusal};
 use crate::uri::Uri;
 
+/// Begins a pass that updates the mirror, unless the operation must wait or cannot write there.
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
     let Some(target) = state.storage() else {
@@ -40,6 +41,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         {
             return state.fail(Reason::CutOver, &format!("{message}; {why}"));
         }
+        // A cutover has reached its goal, and a follower that has run was ended by the cutover. Any other sync fails,
+        // because it was asked to overwrite the source.
         let has_arrived = spec.mode == MigrateMode::Cutover || (spec.follow.is_some() && state.status.passes.ended > 0);
         return state.finish(
             if has_arrived { OperationPhase::Complete } else { OperationPhase::Failed },
@@ -68,6 +71,7 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Some(HomeState::Removing) => {
             return state.wait(format!("waiting until the previous copy at {uri} is removed"));
         }
+        // Damaged files may have the right size and time, so only reading them back finds them.
         Some(HomeState::Damaged) => MigrateVerify::ReadBack,
         _ => spec.verify,
     };
@@ -163,6 +167,7 @@ pub(super) fn sources(
     {
         state.status.passes.source_problem.get_or_insert_with(|| outage.message.clone());
     }
+    // The sources are known to be unreadable, so only a copy can be read, and only with `allowStale`.
     if let Some(why) = state.status.passes.source_problem.as_deref() {
         if !may_fall_back {
             let advice = match inputs.operation.spec.mode {
@@ -194,12 +199,14 @@ pub(super) fn sources(
     if copies.is_empty() || !may_read_copies(state) || direct.is_some_and(is_best) {
         return rescan::running_scan(dataset, inputs.clusters, inputs.now).map_or(Ok(own), |why| Err(state.wait(why)));
     }
+    // A copy is cheaper, or the only place in reach. A scan must first confirm that it still matches the sources.
     if let Some(why) = rescan::scan_first(&mut state.status.operation, &mut state.known, inputs.clusters, inputs.now) {
         return Err(state.wait(why));
     }
     match rescan::problem(&state.known, inputs.clusters) {
         None => Ok(if direct.is_some() { all } else { copies }),
         Some(why) if state.action.sync().allow_stale => {
+            // With the problem recorded, the second call takes the branch for unreadable sources above.
             state.status.passes.source_problem = Some(why);
             sources(state, dataset, target, uri)
         }
@@ -318,6 +325,7 @@ pub(super) fn ended(
                 state.record_version(report, version);
                 return Ok(format!("the source has no files, so nothing was copied to {}", work.target.uri));
             }
+            // The mirror's version is added to the history, but must not replace a newer current version.
             if state.is_superseded(work, report) {
                 state.record_version(report, version);
                 if state.status.version.is_none() {

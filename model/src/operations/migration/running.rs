@@ -37,6 +37,7 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
 pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
     let (inputs, stop) = (state.inputs, state.is_stopping());
     let keep = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
+    // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
     if stop && (work.is_dry_run() || *work.task() == Task::Check) {
         return Err(state.cancel(if work.writes_tables() { STOPPED_RELOCATION } else { "stopped" }));
     }
@@ -54,6 +55,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
             follow::end_pass(state, phase, Reason::ClusterRemoved, &message)
         });
     }
+    // A report about an earlier pass or another target says nothing about this pass.
     let is_current = |report: &&MigrateReport| report.pass == work.pass_number() && !report.is_elsewhere(&work.target);
     let report = inputs.report.filter(is_current);
     let has_ended = report.is_some_and(|it| matches!(it.phase, MigratePhase::Done | MigratePhase::Failed));
@@ -87,6 +89,7 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     Err(match report.phase {
         MigratePhase::Done | MigratePhase::Failed if !stop && !work.cancel => return Ok(report.clone()),
         _ if cannot_begin => return Ok(MigrateReport { phase: MigratePhase::Failed, ..report.clone() }),
+        // The hub, not the user, has stopped this pass, so the operation goes on with a new one.
         MigratePhase::Discarded if !stop && work.updates_mirror() => {
             interrupt_mirror(state, work, report.kept);
             space::collect(state, cluster, work);

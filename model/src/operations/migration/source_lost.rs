@@ -17,6 +17,7 @@ use crate::kinds::{Dataset, DatasetStatus, Home, HomeState, MigrateVerify, Opera
 use crate::reason::Reason;
 use crate::uri::Uri;
 
+/// Takes the next step towards making a copy the source. It runs again after each pass, until the copy is verified.
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
@@ -68,10 +69,12 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if let Err(next) = preconditions::check_claim(state, &home) {
         return next;
     }
+    // Recording the copy fixes the choice: `choose` returns the same copy in every later step.
     if state.status.copies.is_empty() {
         let (storage, uri) = (home.storage.clone(), home.uri.clone());
         state.status.copies.push(CheckedCopy { storage, uri, ..CheckedCopy::default() });
     }
+    // A copy that has another version must first go back to the chosen one.
     if !version.has_root(&home.root) {
         return going_back::begin(state, dataset, &home, storage, &version);
     }
@@ -216,6 +219,7 @@ fn describe(home: &Home, version: &Version) -> String {
 fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), Next> {
     let (inputs, begun) = (state.inputs, state.status.copies.first().cloned());
     let (operation, name) = (inputs.operation, &dataset.metadata.name);
+    // Once resolved, the version is found by its number, because a tag or a time could name another one later.
     let reference = match state.status.version {
         Some(number) if begun.is_some() || !operation.spec.version.is_empty() => number.to_string(),
         _ => operation.spec.version.clone(),
@@ -242,9 +246,11 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
             );
             return Err(state.fail(Reason::VersionGone, &message));
         }
+        // Prefer a copy that can supply the whole version, then one that is already at that version, then a mirror.
         successors.sort_by_key(|(home, _)| (!home.supplies(version), !version.has_root(&home.root), !home.mirror));
     }
     if let Some((home, own)) = successors.first() {
+        // Going back discards files, so it happens only if the user has named the version.
         if named.is_none() && !own.has_root(&home.root) {
             let (storage, number) = (&home.storage, own.number);
             let message = format!(
@@ -255,6 +261,7 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
         }
         return Ok((Home::clone(home), named.unwrap_or_else(|| Version::clone(own))));
     }
+    // No copy can become the source. Say for each one why not.
     let others = state.known.homes.iter().filter(|home| is_named(home) && home.state != HomeState::Removing);
     let why = |home: &Home| match &home.claim.conflict {
         _ if dataset.has_source_in(home) => format!(

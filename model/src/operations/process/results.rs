@@ -63,6 +63,7 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
         let is_listed = volume.awaited_scan.is_some_and(|scan| known.scan.listed_changes >= scan);
         match rescan::problem(known, inputs.clusters) {
             _ if is_listed && change.is_none() => {}
+            // The job wrote and the scan found a new version, so that version is the job's output.
             _ if is_listed && has_written => {
                 let current = known.current_version().cloned();
                 outputs.extend(current.map(|version| dataset.version_id(&version)));
@@ -87,6 +88,7 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
             }
         }
     }
+    // Lineage is recorded only when no scan is outstanding, because the list of outputs is incomplete until then.
     if results.waits_for.is_none() {
         status.outputs = outputs.into_iter().collect();
         status.inputs = volumes::read(&status.volumes, &status.outputs);
