@@ -219,8 +219,8 @@ impl Account {
 }
 
 impl Changes {
-    /// What has happened to how many files, such as `2 added, 1 removed, 40 unchanged`. No file is counted twice, but
-    /// the locked ones.
+    /// Lists how many files each thing has happened to, such as `2 added, 1 removed, 40 unchanged`. A locked file also
+    /// appears in one of the other counts; no other file is counted twice.
     #[must_use]
     pub fn counts(&self) -> String {
         let counts = [

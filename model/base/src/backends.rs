@@ -67,7 +67,7 @@ pub fn secrecy(key: &str) -> Secrecy {
 #[must_use]
 pub fn query_start(backend: Option<&Backend>, rest: &str) -> Option<usize> {
     let has_keys = backend.is_some_and(|backend| backend.store.is_some());
-    // After a colon, the text may be a password with a slash.
+    // If a colon precedes the first slash, that slash may be part of a password, and need not begin the keys.
     let path = rest.find('/').filter(|at| has_keys && !rest[..*at].contains(':')).unwrap_or(rest.len());
     rest.char_indices().find(|(at, letter)| *letter == '?' || (*letter == '#' && *at < path)).map(|(at, _)| at)
 }

@@ -140,13 +140,15 @@ pub struct CacheReport {
     /// Set if pods read the dataset through claims that the agent creates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ClaimStates>,
-    /// What pods use or may begin to use. The hub keeps it assigned, even if nothing else asks for it any more.
+    /// The versions that pods use or may begin to use. The hub keeps them assigned, even if nothing else asks for them
+    /// any more.
     #[serde(default, skip_serializing_if = "ClaimedVersions::is_empty")]
     pub claimed: ClaimedVersions,
     /// A read of a pod that has failed in the last minute, or is waiting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_read: Option<Box<FailedRead>>,
-    /// The value of `fluvial.io/rescan-requested` on the cluster's Dataset, if the hub has placed that.
+    /// A digest of the value of `fluvial.io/rescan-requested` on the cluster's Dataset, if that Dataset exists because
+    /// the hub has placed the dataset there.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rescan_requested: String,
     /// The result of the last verification that was requested, once it has ended on all nodes.
@@ -209,15 +211,15 @@ pub fn numbered_claim(reference: &str, number: u64) -> String {
 pub struct FailedRead {
     /// The root of the version that the mount shows.
     pub root: String,
-    /// It counts as retrying while the reader waits.
+    /// Why the read has failed. The problem is marked as `retrying` for as long as the reader still waits.
     pub problem: Problem,
 }
 
-/// Some of the versions that a cluster's pods get through claims.
+/// A set of the versions that a cluster's pods read through PersistentVolumeClaims.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClaimedVersions {
-    /// The version of the claim that follows the dataset.
+    /// Whether the set includes the version of the claim that follows the dataset.
     pub current: bool,
     /// The numbers of pinned versions.
     pub pinned: BTreeSet<u64>,

@@ -79,7 +79,7 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// Whether nothing but later syncs from its source depends on the copy.
+    /// Whether the copy is plain: nothing depends on it except later syncs from its source. See [`Self::source`].
     #[must_use]
     pub const fn is_plain(&self) -> bool {
         !self.source.is_empty()
@@ -95,14 +95,15 @@ impl Claim {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocationRights {
-    /// When the source was filled from the target, in milliseconds since 1970.
+    /// When the sync's source was itself filled by a sync from the target, in milliseconds since 1970.
     pub fetched_time: Option<i64>,
     /// The sync removes nothing, so it may share the directory with other sources.
     pub shares: bool,
 }
 
 impl LocationRights {
-    /// Whether the source has all that the claimed copy has, so that the sync continues that copy whatever its source.
+    /// Whether the source was filled from the claimed copy after that copy last changed. The source then has all the
+    /// copy's files, so the sync may continue the copy although another source made it.
     fn continues(self, found: &Claim) -> bool {
         self.fetched_time.is_some() && self.fetched_time >= found.changed_time
     }
@@ -158,7 +159,8 @@ impl Token {
         found.sources().any(|source| *source == self.claim.source)
     }
 
-    /// Whether the files of all sources in a stored claim become those of this work's copy.
+    /// Whether this work's copy takes over the files of all sources that the stored claim lists, instead of sharing the
+    /// directory with them.
     #[must_use]
     pub fn replaces(&self, found: &Claim) -> bool {
         let is_newcomer = !self.is_own(found) && !self.has_source_in(found);

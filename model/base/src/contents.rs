@@ -36,11 +36,11 @@ pub struct Contents {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Table {
-    /// Its file, its directory, or a pattern such as `data/train-*.csv`. No two tables of a version have the same.
+    /// The table's file, its directory, or a pattern such as `data/train-*.csv`. The path is unique within a version.
     pub path: String,
-    /// Such as `parquet`, `csv` or `delta`.
+    /// The file format, such as `parquet`, `csv` or `delta`.
     pub format: String,
-    /// `None` if the log of a Delta or Iceberg table does not tell.
+    /// The number of files. `None` if the log of a Delta or Iceberg table does not state it.
     pub files: Option<u64>,
     pub bytes: Option<u64>,
     pub rows: Option<u64>,

@@ -10,14 +10,15 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// Setuid, setgid, the sticky bit and the owner's rights.
 const SPECIAL_AND_OWNER: u32 = 0o7700;
 
-/// The mode of an entry whose source states none: the one that the entry has, or else `default` less the umask.
+/// The mode for an entry whose source states no mode. An existing entry keeps its mode, and a new one gets `default`
+/// less the umask.
 #[must_use]
 pub fn unstated(default: u32, existing: Option<u32>, umask: u32) -> u32 {
     existing.unwrap_or(default & !umask)
 }
 
-/// The mode for an existing top directory of a copy, which then shows others no more than the source's does. `None` if
-/// that would shut out users who may write there, so that the directory must stay as it is.
+/// The mode for the existing top directory of a copy, narrowed so that other users can see no more than at the source.
+/// `None` if narrowing would shut out users who may write there; the directory must then stay as it is.
 #[must_use]
 pub fn narrowed_top(existing: u32, source: u32) -> Option<u32> {
     let narrowed = existing & (source | SPECIAL_AND_OWNER | WRITABLE_BY_OTHERS);

@@ -9,7 +9,8 @@ pub const DEFAULT_STREAMS: u32 = 16;
 pub const DEFAULT_PART_SIZE: u64 = 8 << 20;
 /// From this many files on, a listing takes long enough that nothing should wait for it or repeat it needlessly.
 pub const LARGE_LISTING: u64 = 50_000;
-/// The first scan of a dataset stops after this many files if a sync is about to list them. It is one page of S3.
+/// The first scan of a dataset stops after this many files if a sync is about to list them. This is the size of one
+/// page of an S3 listing.
 pub const FIRST_PAGE: u64 = 1000;
 /// Stands for "no limit" on a number of files. It is the largest integer that all JSON readers represent exactly.
 pub const UNLIMITED: u64 = (1 << 53) - 1;
@@ -308,7 +309,7 @@ pub struct Traffic {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PassTimes {
-    /// Listing both ends, and planning.
+    /// The time that it took to list both ends and to plan the pass.
     pub comparing_seconds: u64,
 }
 

@@ -19,7 +19,8 @@ pub struct About {
     pub version: Option<u64>,
     /// When that version last became current.
     pub changed_time: Option<Timestamp>,
-    /// Those whom roles let read the files, besides the fleet's administrators. `None` if the caller may not know.
+    /// The users and groups whose roles let them read the files, besides the fleet's administrators. `None` if the
+    /// caller may not see this list.
     pub readers: Option<Vec<Reader>>,
     /// A line of Python that loads the dataset.
     pub python: String,

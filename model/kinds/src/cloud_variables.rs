@@ -9,7 +9,7 @@ use fluvial_base::command_environment::belongs_to_a_cloud;
 
 /// The variable that holds the command's working directory.
 pub const WORKING_DIRECTORY: &str = "PWD";
-/// The variables with which the clouds' files and programs are found.
+/// The variables that are needed to find the clouds' configuration files and helper programs.
 pub const GENERAL: [&str; 2] = ["HOME", "PATH"];
 /// The only variables that a shared fleet gets.
 const SETTINGS: [&str; 5] = [

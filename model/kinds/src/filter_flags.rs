@@ -55,7 +55,7 @@ pub struct Translation {
 /// If rsync and the AWS CLI would select different files, and the order does not tell which is meant.
 pub fn translate(flags: &[Flag]) -> Result<Translation, String> {
     let is_mixed = flags.iter().any(Flag::is_include) && !flags.iter().all(Flag::is_include);
-    // Neither tool has `!`, so such flags were written as the lines of a `.gitignore`.
+    // Neither rsync nor the AWS CLI negates a pattern with `!`, so the user must mean the syntax of a `.gitignore`.
     if flags.iter().any(|flag| flag.pattern().starts_with('!')) {
         return Ok(Translation { filter: as_lists(flags), warning: None });
     } else if !is_mixed {

@@ -6,13 +6,13 @@
 use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, PlacementSpec};
 
-/// Whether a version's last cache keeps it without a Placement.
+/// Whether a version that only caches have must stay cached even when no Placement asks for it.
 #[must_use]
 pub fn outlives_placement(status: &DatasetStatus, version: &Version) -> bool {
     version.only_cached && (version.number == status.version || (version.in_use && !version.tags.is_empty()))
 }
 
-/// The version of a dataset that only the Placement with this uid has pinned, if only caches have it.
+/// The version that the Placement with this uid pins, if no other Placement pins it and only caches have it.
 #[must_use]
 pub fn of_placement<'a>(status: &'a DatasetStatus, uid: &str) -> Option<&'a Version> {
     let is_own = |id: &str| id.split_once('@').is_some_and(|(owner, _)| owner == uid);
@@ -26,7 +26,7 @@ pub fn of_cluster<'a>(status: &'a DatasetStatus, cluster: &str) -> impl Iterator
     status.versions.iter().filter(move |version| version.only_cached && version.cached_in == [cluster])
 }
 
-/// Whether an edit may end a Placement's hold on the whole of a version in one of its clusters.
+/// Whether an edit of a Placement could let one of its clusters drop files of a version that it caches in full.
 #[must_use]
 pub fn may_release(old: &PlacementSpec, new: &PlacementSpec) -> bool {
     let loses_name = |old: &[String], new: &[String]| old.iter().any(|name| !new.contains(name));

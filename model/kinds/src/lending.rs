@@ -73,7 +73,8 @@ pub fn misuse<'a>(
     if has_disguised_parent(uri) {
         return Some(format!("a server could read \"..\" in {uri}, so it cannot be opened with {OPTION}={AGENT}"));
     }
-    // An edit of a command's variables gains nothing, because the agent compares them with their digest.
+    // The command's variables may come from a Secret if their digest is a plain option. Editing that Secret gains a
+    // user nothing, because the agent compares the variables with the digest.
     let has_digest = options.contains_key(command_environment::DIGEST_OPTION);
     let is_free = |name: &str| {
         FREE_SECRETS.contains(&name) || dialect::is_ignored(name) || (has_digest && name == command_environment::OPTION)

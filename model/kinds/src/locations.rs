@@ -18,12 +18,12 @@ use crate::uri::Uri;
 /// The label of the datasets, Storages and syncs that the hub has created for locations.
 pub const REGISTERED: &str = "fluvial.io/registered";
 
-/// The annotation of a sync whose fleet has earlier synced the targets into the source, with the time of that. The sync may
-/// then continue another fleet's copy, if that has not changed since.
+/// Marks a sync in the reverse direction of an earlier one: this fleet has filled the source from the targets, at the
+/// time that the value gives. The sync may then continue another fleet's copy, if that copy has not changed since.
 pub const CONTINUES: &str = "fluvial.io/continues";
 
-/// The annotation of a sync with the umask of the command that has started it, in octal. It counts only on the user's own
-/// fleet.
+/// The annotation that holds, in octal, the umask of the command that started a sync. It has an effect only on the
+/// user's own fleet.
 pub const UMASK: &str = "fluvial.io/umask";
 
 /// The annotation of a sync that repeats an earlier one, and whose servers have therefore not been tried.
@@ -38,14 +38,15 @@ pub fn is_registered(meta: &ObjectMeta) -> bool {
     meta.labels.contains_key(REGISTERED)
 }
 
-/// Whether agents read a dataset's tables and README. Whoever syncs a location has asked only for a copy.
+/// Whether agents read a dataset's tables and README. By default they do not if the dataset was registered for a
+/// location, because its user has asked only for a copy.
 #[must_use]
 pub fn reads_contents(meta: &ObjectMeta) -> bool {
     let chosen = meta.annotations.get(crate::kinds::dataset::annotations::READ_CONTENTS);
     chosen.map_or_else(|| !is_registered(meta), |text| text == "true")
 }
 
-/// A dataset that has some place in one of its sources or copies.
+/// A dataset whose source or copy contains the place that was looked up.
 #[derive(Debug)]
 pub struct Holder<'a> {
     pub dataset: &'a str,

@@ -180,7 +180,7 @@ impl Dataset {
             };
             reasons.insert(0, format!("{left} of version {} can be read", status.version));
         }
-        // A rule that is not met names them itself.
+        // With a rule, the rule's own message names the broken restore points, so they are not repeated here.
         reasons.extend(status.broken_restore_points().filter(|_| wanted.is_none()));
         if !tags_at_risk.is_empty() {
             let more = if tags_at_risk.len() > NAMED_TAGS { ", …" } else { "" };

@@ -133,8 +133,9 @@ impl DatasetRegistration {
         origin(cluster, &self.name, &self.cluster_uid)
     }
 
-    /// Whether this is the Dataset that `dataset` was detached from, so that it gets `dataset` back. If the dataset has
-    /// copies, the sources must be the same too, because the next sync would replace the copies with unrelated files.
+    /// Whether this registration is for the Dataset from which the hub's `dataset` was detached, so that the two are
+    /// joined again. If the dataset has copies, the sources must be the same too, because the next sync would otherwise
+    /// replace the copies with unrelated files.
     #[must_use]
     pub fn resumes(&self, cluster: &str, dataset: &Dataset) -> bool {
         let Some(recorded) = dataset.metadata.annotations.get(ORIGIN) else { return false };

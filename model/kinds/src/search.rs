@@ -13,7 +13,7 @@ use crate::kinds::Dataset;
 use crate::meta::{DESCRIPTION, OWNER};
 use crate::uri::redacted;
 
-/// The most places that a hit names, and how many characters of a long text it shows before and after a word.
+/// A hit names at most `MAX_MATCHES` matches, and shows `CONTEXT` characters of a long text on each side of a word.
 const MAX_MATCHES: usize = 3;
 const CONTEXT: usize = 30;
 
@@ -235,7 +235,8 @@ impl Query {
         self.0.iter().map(|word| word.quality(&text)).sum()
     }
 
-    /// A dataset's score and its best matches, if it has each word somewhere. A word counts where it counts most.
+    /// A dataset's score and its best matches. `None` unless every word matches one of the texts. Each word adds the
+    /// score of its best match.
     #[must_use]
     pub fn rank(&self, texts: &[(Field, String)]) -> Option<(u32, Vec<Match>)> {
         let folded: Vec<String> = texts.iter().map(|(_, text)| fold(text)).collect();
@@ -281,7 +282,7 @@ pub struct Request {
     pub text: String,
     /// All namespaces if empty.
     pub namespace: String,
-    /// The most datasets, and the most files.
+    /// The maximum number of datasets to return. The same limit applies separately to files.
     pub limit: Option<u16>,
     pub only: Option<Only>,
     /// Also find the files of earlier versions.

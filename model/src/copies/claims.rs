@@ -50,7 +50,8 @@ fn source_hash(dataset: &Dataset) -> String {
             Some(place) => format!("{} {}{}", place.server, place.bucket, place.path),
             None => source.uri.to_string(),
         };
-        // Under another name a file is another source, which must not inherit and remove the copy with the earlier name.
+        // A single file that is synced under a new name counts as another source. Otherwise its sync would take over
+        // the copy with the earlier name, and remove that file.
         match source.options.get(crate::backends::FILE_NAME_OPTION) {
             Some(file_name) => format!("{place}\0{file_name}"),
             None => place,

@@ -101,7 +101,7 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopySta
     }
     if unmet.is_empty() && request.follows() {
         let (kept, current) = (state.protection.version, status.version);
-        // The version is that of an earlier spec, whose sources or filter may have had fewer files.
+        // If the spec has changed since the last scan, the new sources or filter may have files that no copy has yet.
         let has_other_sources = status.observed_generation != state.dataset.metadata.generation;
         unmet.extend(match status.source_problem() {
             Some(_) if kept != current => {
@@ -184,7 +184,8 @@ fn share(inputs: &Inputs<'_>) -> SignedDuration {
 /// When a dataset has to be reconciled for its protection, if nothing happens until then.
 #[must_use]
 pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
-    // Without a rule, restore points wait for a scan that succeeds, and its end changes the dataset.
+    // Without a rule, restore points expire only after a successful scan. No timer is needed while they wait for one,
+    // because the end of the scan changes the dataset and so causes a reconcile.
     let may_expire = status.is_scanned() && status.source_problem().is_none() && !status.scan.has_open_request();
     match &status.protection {
         Some(protection) => protection.next_time,

@@ -111,8 +111,8 @@ pub(super) fn copy_to_continue<'a>(
     let take_over = if inputs.sync.is_some() { "add --take-over" } else { "first sync to it with --take-over" };
     let is_empty =
         (home.files == 0 && !home.root.is_empty()) || home.outage.as_ref().is_some_and(|outage| outage.is_missing());
-    // Without --take-over, the command continues a copy only if nothing can be lost: the copy keeps no versions, and it
-    // is either empty or a copy of the same source.
+    // Without --take-over, the command continues only a copy that keeps no versions, and that is either empty or a
+    // copy of the same source.
     if inputs.takes_over() {
         Ok(Some((owner, home)))
     } else if !home.kept.is_empty() && (source_location(inputs).is_none() || !source::is_exclusive(inputs, owner)) {
@@ -164,7 +164,7 @@ fn writer_near<'a>(inputs: &Inputs<'a>, dataset: &'a Dataset, location: &Locatio
 pub(super) fn rule_that_reads<'a>(inputs: &Inputs<'a>, target: &Location) -> Option<&'a str> {
     let is_near =
         |source: Stored<'_>| are_nested(&source.uri, &target.end.uri) && source.is_on_server_of(inputs, target);
-    // A source that contains its own copy leaves that out.
+    // The command's own source is ignored, because a source that contains its copy excludes that copy.
     let is_own_source =
         |dataset: &Dataset| source_location(inputs).and_then(|own| source_at(inputs, dataset, own)).is_some();
     let datasets = inputs.known.datasets.values();
@@ -201,7 +201,8 @@ pub(super) fn check_other_work(
             return Err(work.refuse(inputs, &does, "choose another target"));
         }
     }
-    // The same pair is just beginning, in a Storage that this command might not choose.
+    // A sync of the same source to the same target may just be starting, in a Storage that this command might not
+    // choose.
     let beginning = inputs.known.datasets.get(&dataset.metadata.name).filter(|_| is_new).and_then(|known| {
         let writes_there = |operation: &&DataMigrate| {
             other_work::targets_of(inputs, operation).into_iter().any(|(storage, copy)| {
@@ -247,14 +248,15 @@ pub(super) fn check_overlaps(
     Ok(())
 }
 
-/// When this fleet synced each target into the command's source, if the command is the way back. A fetch counts only if
-/// it was complete, and left out nothing that the command takes: the command would otherwise remove those files.
+/// If the command reverses earlier syncs from its targets into its source: the time of the oldest of these syncs. Such
+/// a sync counts only if it was complete, and left out nothing that the command selects. The command would otherwise
+/// remove those files from the target.
 pub(super) fn fetched_time(inputs: &Inputs<'_>) -> Option<Timestamp> {
     let source = source_location(inputs)?;
     let fetched = |other: &Dataset, target: &Location| {
         source_at(inputs, other, target).filter(|_| source::selects_all(inputs, other))?;
         let home = mirror_at(inputs, other, source).filter(|home| home.state == HomeState::Ready)?;
-        // The listing with which the pass began counts as a scan.
+        // The source is only as recent as the listing with which that sync began, which was recorded as a scan.
         let listed = other.status.as_ref()?.scanned_time;
         Some(listed.map_or(home.verified_time, |listed| listed.min(home.verified_time)))
     };

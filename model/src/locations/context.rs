@@ -75,7 +75,8 @@ impl<'a> Inputs<'a> {
         self.targets.iter().filter_map(Argument::location)
     }
 
-    /// Whether the command has one dataset. Each target is then the exact place of its copy, and otherwise a Storage.
+    /// Whether the command has exactly one dataset. If so, each target is the exact place of the copy. Otherwise each
+    /// target is a Storage that holds the copies.
     pub(super) fn is_single(&self) -> bool {
         let selects = self.request.rule.as_ref().is_some_and(|rule| rule["spec"]["datasets"]["selector"].is_object());
         self.sources.len() == 1 && !selects
@@ -103,7 +104,7 @@ impl<'a> Inputs<'a> {
     }
 }
 
-/// Whether a dataset is still no more than the record of a location, so that commands may change it.
+/// Whether a dataset merely stands for a location that a command has named, so that later commands may change it.
 pub(super) fn is_changeable(dataset: &Dataset) -> bool {
     is_registered(&dataset.metadata)
         && dataset.metadata.deletion_timestamp.is_none()

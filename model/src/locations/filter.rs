@@ -17,7 +17,7 @@ pub fn settle_filter(request: &mut LocationRequest) -> Result<Vec<String>, Strin
         request.exclude.iter().chain(&request.include).filter_map(|pattern| absolute(pattern, request)).collect();
     let enters_all = request.include.iter().any(|pattern| pattern == "*/");
     if enters_all && request.exclude.iter().any(|pattern| pattern == "*") {
-        // Only rsync needs `*/`, so the lists stand for its flags, with the exclusion of everything last.
+        // Only rsync needs `--include '*/'`, so read the two lists as rsync's flags, with `--exclude '*'` last.
         let others = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().map(Flag::Exclude);
         let includes = request.include.iter().cloned().map(Flag::Include);
         let flags: Vec<Flag> = others.chain(includes).chain([Flag::Exclude("*".to_owned())]).collect();
@@ -70,7 +70,7 @@ fn absolute(pattern: &str, request: &LocationRequest) -> Option<String> {
 /// depending on the order, it would be an exception to them.
 fn refuse_exceptions(request: &LocationRequest) -> Result<(), String> {
     let exclude: Vec<String> = request.exclude.iter().filter(|pattern| *pattern != "*").cloned().collect();
-    // Malformed patterns are refused with the dataset.
+    // A malformed pattern is ignored here, because the validation of the dataset refuses it later.
     let Ok(excluded) = (SourceFilter { exclude, ..SourceFilter::default() }).compile() else { return Ok(()) };
     if request.include.iter().any(|pattern| pattern.starts_with('!')) {
         return Ok(());

@@ -41,7 +41,7 @@ pub fn complete_end(end: &mut End, source: Option<&Location>, known: &Known) {
 pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Location, known: &Known) -> Option<Uri> {
     let [written] = &request.targets[..] else { return None };
     let name = paths::last_part(&target.end.uri);
-    // The last number of a version is no extension.
+    // A numeric ending, as in `model-1.2`, is not an extension.
     let extension =
         |name: &str| Some(name.rsplit_once('.')?.1.to_lowercase()).filter(|end| end.parse::<u64>().is_err());
     let has_same_type = extension(name).is_some() && extension(name) == extension(paths::last_part(&source.end.uri));
@@ -108,7 +108,7 @@ pub fn plan(inputs: &Inputs<'_>) -> Result<Plan, Refusal> {
         plan.resolved.datasets.push(dataset);
     }
     add_named_storages(inputs, &mut plan)?;
-    // A target that is a copy already has the first choice of its Storage.
+    // Targets that already hold a copy come first, so that no new target takes the Storage that they need.
     let mut targets: Vec<&Location> = inputs.target_locations().collect();
     targets.sort_by_key(|target| {
         plan.resolved.datasets.iter().all(|dataset| mirror_at(inputs, dataset, target).is_none())
@@ -232,8 +232,8 @@ pub fn hand_over(handover: &Handover, from: Option<&mut Dataset>, to: &mut Datas
     true
 }
 
-/// Finds what `verify LOCATION` means: the copies of that source, or the copy there. After the way back a location is
-/// both, and the latest sync decides.
+/// Decides what `verify LOCATION` checks: the copies of the source at that location, or the copy that lies there. A
+/// location that was synced in both directions is both, and then the latest sync decides.
 fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusal> {
     let mut found = Vec::new();
     for dataset in inputs.known.datasets.values() {

@@ -10,7 +10,8 @@ use crate::kinds::{Dataset, HomeState, MigrateMode};
 /// Whether it is worthwhile to find out the settings of these ends for [`is_repeat`].
 #[must_use]
 pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
-    // These options are given once, or depend on whether the source is one file. Work that goes on is started once too.
+    // Only an ordinary sync is worth this shortcut. Followers, schedules and take-overs are started once, and
+    // `deleteForeign` depends on whether the source is one file, which only a probe can tell.
     let is_plain_sync = inputs.sync.is_some_and(|spec| {
         let goes_on = spec.follow.is_some() || !spec.common.schedule.is_empty();
         spec.mode == MigrateMode::Sync && !goes_on && !spec.take_over && !spec.delete_foreign

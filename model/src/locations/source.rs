@@ -48,7 +48,8 @@ fn filter_of(dataset: &Dataset) -> SourceFilter {
     dataset.sources().first().map(given_filter).unwrap_or_default()
 }
 
-/// Whether a command changes a rule of this dataset and gives no filter, which then stays like the rule's settings.
+/// Whether the dataset keeps its filter. It does if the command changes one of its rules and gives no filter, just as
+/// the rule keeps the settings that the command does not give.
 fn keeps_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
     let Some(given) = &inputs.request.rule else { return false };
     let mut rules = inputs.known.rules.iter().filter(|rule| rule.metadata.namespace == dataset.metadata.namespace);
@@ -91,8 +92,8 @@ pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, l
     dataset
 }
 
-/// How a command differs from a dataset with the same source. Temporary keys count as another behaviour if they would
-/// end other work.
+/// How a command differs from a dataset with the same source. Temporary keys count as a difference in behaviour if they
+/// would replace lasting keys that other work relies on.
 pub(super) fn difference(
     inputs: &Inputs<'_>,
     dataset: &Dataset,
@@ -174,7 +175,8 @@ pub(super) fn resolve(inputs: &Inputs<'_>, location: &Location, plan: &mut Plan)
             return Ok((*dataset).clone());
         }
         let difference = difference(inputs, dataset, source, location);
-        // The source's files stay the same with other keys, so idle copies do not stand in the way of new ones.
+        // New keys do not change the source's files, so a dataset may get them even if it has other copies that are
+        // idle.
         let is_repeated = copies_at_targets(inputs, dataset) > 0 || inputs.targets.is_empty();
         let may_get_keys = !difference.access.iter().any(|name| is_identity_option(name))
             || (is_repeated && !other_work::is_being_copied_once(inputs, dataset))

@@ -181,7 +181,7 @@ impl<'a> Stored<'a> {
         self.is_on_server_of(inputs, location) || (is_unrecorded && self.has_agents_profile(inputs, &location.end))
     }
 
-    /// Whether work that uses this object would lose its keys if it had those of `end`.
+    /// Whether this object's keys last, whereas those of `end` expire. Replacing them would later break its work.
     pub(super) fn outlasts(&self, end: &End) -> bool {
         end.has_expiring_keys() && !["session_token", "sas_token"].iter().any(|name| self.secrets.contains_key(*name))
     }
@@ -224,8 +224,9 @@ impl<'a> Stored<'a> {
         difference
     }
 
-    /// Whether a command can use the object with the object's own keys. That is what somebody created it for. On a
-    /// shared fleet it holds for registered objects too, since a command does not bring the keys of its environment.
+    /// Whether a command can use the dataset or Storage with the keys that are stored in it. An object that a user has
+    /// created is meant for that. On a shared fleet, so is an object that was registered for a location, because a
+    /// command does not send the keys of its environment there.
     pub(super) fn serves(&self, inputs: &Inputs<'_>, location: &Location, is_changeable: bool) -> bool {
         let end = &location.end;
         let is_shared = !inputs.is_own_fleet && !end.uri.is_folder() && self.difference(end).behaviour.is_empty();

@@ -43,12 +43,13 @@ fn is_changeable(inputs: &Inputs<'_>, storage: &Storage) -> bool {
     is_registered(&storage.metadata) && inputs.may_register_storages
 }
 
-/// An operation makes only one copy in each Storage.
+/// Whether the plan does not use this Storage yet. An operation makes only one copy in each Storage.
 fn is_free(plan: &Plan, name: &str) -> bool {
     plan.resolved.storages.iter().all(|(taken, _)| taken.metadata.name != name)
 }
 
-/// The Storages that contain a location, the nearest first, but one that the copy would fill last.
+/// The Storages that contain a location, the innermost first. A Storage at exactly that location comes last, because
+/// the copy would take up all of it.
 fn around<'a>(inputs: &Inputs<'a>, location: &Location, plan: &Plan) -> Vec<(&'a Storage, Stored<'a>)> {
     let uri = &location.end.uri;
     let all = inputs.known.storages.values();
@@ -118,7 +119,8 @@ pub(super) fn for_copy<'a>(
     let difference = stored.difference(end);
     let work = other_work::on_copy(inputs, owner, home);
     let is_exclusive = !other_work::uses(inputs, storage, 1);
-    // Repeating a command is how a follower or a rule gets new keys. They must not be worse for the other copies.
+    // A user gives a follower or a rule new keys by repeating the command. The Storage's other copies get these keys
+    // too, so the keys must reach those copies and must not expire sooner.
     let reaches_all = location.probed.may_use_parent || inputs.known.copies.get(&home.storage).is_none_or(|n| *n <= 1);
     let renews = (work.is_some_and(other_work::OtherWork::is_standing)
         || (stored.has_agents_profile(inputs, end) && stored.is_on_server_of(inputs, location))
@@ -138,7 +140,7 @@ pub(super) fn for_copy<'a>(
         return Ok(change(inputs, storage, &stored, location, plan));
     }
     if let Some(work) = work {
-        // Keys that do not work are the likelier mistake, and so are named first.
+        // Check the keys first, because keys that do not work are a likelier mistake than a conflict with other work.
         require_usable(inputs.request, location)?;
         let differing = if difference.behaviour.is_empty() {
             "keys than this command".to_owned()

@@ -311,7 +311,7 @@ fn running(inputs: &Inputs<'_>, mut status: DataLoadStatus) -> Plan {
     if !open.is_empty() {
         let names: Vec<&str> = open.iter().map(|load| load.cluster.as_str()).collect();
         let problems = describe(&open);
-        // Between two attempts an agent reports no problem, and the message would flicker.
+        // An agent reports no problem between two attempts. Show the earlier one then, so the message does not flicker.
         let earlier = status.operation.problem.as_ref().map(|problem| problem.message.clone());
         status.operation.message =
             if problems.is_empty() { earlier.unwrap_or_else(|| format!("in {}", names.join(", "))) } else { problems };

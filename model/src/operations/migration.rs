@@ -231,7 +231,8 @@ fn advance(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Next {
                 if state.inputs.operation.spec.copy.keep_owners
                     && let Some(remark) = volume::source_use(state, &work, &report)
                 {
-                    // The copy is a volume on its way to another claim.
+                    // With `keepOwners` the copy is a volume on its way to another PersistentVolumeClaim, so the user
+                    // must know whether pods were still using the source.
                     state.note(remark);
                 }
                 let reason = if mirror::is_stale(state, &work) { Reason::SyncedFromCopy } else { Reason::Synced };

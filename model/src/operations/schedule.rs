@@ -246,7 +246,7 @@ fn by_events(inputs: &Inputs<'_>, runs: &mut RunsStatus) -> Option<Timestamp> {
         runs.trigger_key.clone_from(&trigger_key);
     }
     if inputs.repetition.trigger.suspend || runs.trigger_key != trigger_key || runs.seen.len() != inputs.events.len() {
-        // The existing state is the baseline, not an event.
+        // Whatever has happened before these rules took effect counts as seen, and starts no run.
         runs.seen = inputs.events.to_vec();
         runs.trigger_key = trigger_key;
         return None;

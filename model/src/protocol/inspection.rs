@@ -9,7 +9,7 @@ use super::desired::{Endpoint, Work};
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Inspection {
-    /// Both probes are answered with `locations::probed::Probed`.
+    /// This and `ProbeTarget` are answered with a `locations::probed::Probed`.
     ProbeSource(Box<Endpoint>),
     ProbeTarget {
         target: Box<Endpoint>,

@@ -109,7 +109,7 @@ impl<'a> Search<'a> {
             })
     }
 
-    /// An external engine opens the sources itself, so nothing can be relayed to it.
+    /// Whether an external engine serves the reader. Such an engine opens the sources itself, so it cannot use a relay.
     fn has_engine(&self) -> bool {
         self.dataset.status.as_ref().is_some_and(|status| status.engine_in(self.reader).is_some())
     }

@@ -347,8 +347,8 @@ pub(crate) fn choose_around(
     search.run(sources).ok_or(search.refused)
 }
 
-/// The relay that the user has named for several targets, as it applies to one of them. It is empty for a Storage of that
-/// cluster, whose agent needs no relay.
+/// The cluster to relay through for one of several targets, given the cluster `through` that the user has named. Empty
+/// if the target's Storage belongs to that cluster, whose agent needs no relay.
 pub(crate) fn through_for<'a>(through: &'a str, target: Option<&Storage>) -> &'a str {
     if target.is_some_and(|target| target.spec.cluster == through) { "" } else { through }
 }
@@ -551,7 +551,8 @@ impl<'a> Search<'a> {
     /// How the target's agent would connect to that of `owner`.
     fn path(&self, owner: &str) -> Result<Path, String> {
         let path = relays::between(owner, self.cluster, self.clusters, self.scope);
-        // Any two clusters have a path through a hub. That must not keep work without relays from a shared folder.
+        // A path through a hub exists for any two clusters. For work that cannot be relayed it must not count, or the
+        // search would never go on to try a shared folder.
         if self.needs_one_agent && !path.as_ref().is_ok_and(Path::has_address) {
             Err(NOT_RELAYED.to_owned())
         } else {

@@ -41,7 +41,7 @@ pub(crate) fn record(dataset: &Dataset, status: &mut DatasetStatus, cluster: &st
     }
     let folder = |uri: String| {
         let found = found.iter().find(|folder| folder.uri == uri).cloned().unwrap_or_default();
-        // Only a scan looks for a copy around the folder, so its finding holds until the folder moves.
+        // Only a scan checks whether the folder lies inside a copy. So keep the earlier answer until the folder moves.
         let before = status.source_folders.iter().find(|folder| folder.uri == uri && folder.place == found.place);
         let in_copy =
             before.map(|folder| &folder.in_copy).filter(|_| found.in_copy.is_empty()).unwrap_or(&found.in_copy);

@@ -65,7 +65,7 @@ pub enum DefaultServer {
     Host(&'static str),
     /// The option `account_name`, followed by this domain.
     OfAccount(&'static str),
-    /// The server depends on the region, so the scheme stands in for its name.
+    /// The server depends on the region, so the URI's scheme is used in place of the server's name.
     Regional,
 }
 

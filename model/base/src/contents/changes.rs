@@ -29,7 +29,8 @@ pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
         continued.extend(before.map(|before| &before.path));
         compare(&table.path, before.map_or(&[], |before| &before.columns), &table.columns, &mut changes);
     }
-    // A table whose file could not be read has not lost its columns, and has not gained them afterwards.
+    // A table whose file was unreadable in either version is not reported, because its columns would only seem to have
+    // been removed or added.
     let is_skipped = |contents: &Contents, path: &str| contents.skipped.iter().any(|file| file.path == path);
     for table in old.tables.iter().filter(|table| !continued.contains(&table.path)) {
         compare(&table.path, &table.columns, &[], &mut changes);
@@ -38,8 +39,9 @@ pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
     changes
 }
 
-/// The old table that has become `table`. A table's path changes when files join it or part from it, so without a table
-/// of the same path, the most similar one of those that have gone from the same tree is taken.
+/// The old table that has become `table`: normally the one with the same path. A table's path changes when files are
+/// added or removed, however. So the second choice is the table in the same tree that has disappeared and shares the
+/// most columns.
 fn predecessor<'a>(table: &Table, old: &'a Contents, new: &Contents) -> Option<&'a Table> {
     let of_format = |other: &&Table| other.format == table.format;
     if let Some(same) = old.tables.iter().filter(of_format).find(|before| before.path == table.path) {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::row::{FileReason, ReportedFile};
 use crate::text::{number, plain};
 
-/// How many causes a summary keeps, and how many are counted to find them.
+/// A summary keeps `KEPT` causes. It chooses them from the first `COUNTED` causes that occur.
 const KEPT: usize = 6;
 const COUNTED: usize = 200;
 const MAX_PATH_BYTES: usize = 160;
@@ -47,7 +47,7 @@ impl ReportedCause {
         if self.count == 1 { "it" } else { "them" }
     }
 
-    /// A pattern cannot name the bytes that a report has escaped.
+    /// Whether the name is not UTF-8. The report shows such a name with escapes, which an exclude pattern cannot use.
     fn has_escaped_name(&self) -> bool {
         self.message.starts_with("its name is not UTF-8")
     }
@@ -83,7 +83,7 @@ impl fmt::Display for ReportedCause {
     }
 }
 
-/// The causes of the rows so far.
+/// Counts the rows of a report by their cause.
 #[derive(Default)]
 pub(super) struct Causes(BTreeMap<(FileReason, String), ReportedCause>);
 
@@ -123,7 +123,7 @@ impl Causes {
     }
 }
 
-/// A message without its quoted names and its numbers, in which the rows of one cause differ.
+/// A message without its quoted names and its numbers, so that all rows with the same cause get the same text.
 fn without_particulars(message: &str) -> String {
     let mut rest = message.chars();
     let mut general = String::new();

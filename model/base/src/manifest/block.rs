@@ -254,7 +254,7 @@ pub(super) fn put_entry(out: &mut Vec<u8>, name: &str, item: &Item) {
         Item::File(file) => {
             out.push(FILE);
             put_number(out, file.size);
-            // Zigzag: times before 1970 stay short too.
+            // Zigzag encoding keeps negative times, which are those before 1970, short too.
             put_number(out, ((file.mtime_ns << 1) ^ (file.mtime_ns >> 63)).cast_unsigned());
             put_number(out, u64::from(file.mode));
             out.push(u8::from(file.digest.is_some()));

@@ -24,8 +24,8 @@ pub const FOR_RULE: &str = "fluvial.io/copy-rule";
 /// The annotation on a rule's or drain's sync that only adds its version to the mirror's kept versions, without
 /// changing the mirror's own files.
 pub const KEEP_ONLY: &str = "fluvial.io/keep-only";
-/// The annotation with which a client has a stalled CopyRule, or the drain of a Storage, tried again. A new value
-/// increases the object's generation, so `observedGeneration` shows when the status describes the new attempt.
+/// A client sets this annotation to retry a stalled CopyRule or the drain of a Storage. A new value increases the
+/// object's generation, so `observedGeneration` shows when the status describes the new attempt.
 pub const RETRY_REQUESTED: &str = "fluvial.io/retry-requested";
 
 const DEFAULT_KEEP: SignedDuration = SignedDuration::from_hours(7 * 24);

@@ -272,7 +272,8 @@ impl DataFlow {
         }
     }
 
-    /// Checks the size of the steps with their parameters. Their results count only when a step starts.
+    /// Checks the size of the steps after the parameters are substituted. The results of other steps are not known yet,
+    /// and are checked when a step starts.
     fn check_expansion(&self, errors: &mut FieldErrors) {
         let at = Path::root("spec").key("steps");
         let lookup = |reference: &str| {
@@ -377,7 +378,8 @@ impl Resource for DataFlow {
     common_spec::unknown_flattened!(DataFlowSpec);
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
-        // A stored flow keeps its steps, and must remain possible to cancel.
+        // Only a new flow is checked. Its steps cannot change later, and a failed check must not block its
+        // cancellation.
         if old.is_none() {
             self.check_expansion(errors);
         }

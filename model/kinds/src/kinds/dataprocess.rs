@@ -433,7 +433,8 @@ impl Resource for DataProcess {
 
     fn validate(&self, old: Option<&Self>, errors: &mut FieldErrors) {
         self.spec.check(errors);
-        // A stored process keeps its datasets, and must remain possible to cancel.
+        // Only a new process is checked. Its datasets cannot change, and a failed check must not block its
+        // cancellation.
         if old.is_none() {
             self.check_names(errors);
         }

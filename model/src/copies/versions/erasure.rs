@@ -59,7 +59,7 @@ pub fn erase(
     let keepers = status.homes.iter().filter(|home| home.kept.iter().any(|root| rewritten.contains_key(root)));
     let mut erasure = Erasure { storages: keepers.map(|home| home.storage.clone()).collect(), ..Erasure::default() };
     status.next_version = status.next_version.max(status.versions.last().map_or(0, |last| last.number + 1));
-    // The later of two equal versions stays, so the newest is rewritten first.
+    // If two versions become equal, the later one must stay. So the versions are rewritten from newest to oldest.
     for at in (0..status.versions.len()).rev() {
         let Some(Built { root, totals }) = rewritten.get(&status.versions[at].root) else { continue };
         let (old, root, current) = (status.versions.remove(at), root.to_string(), status.version);
@@ -78,7 +78,7 @@ pub fn erase(
         status.versions.insert(at, version);
     }
     status.homes.iter_mut().for_each(|home| home.keeping.needs_cleanup = true);
-    // A new series of entries replaces the old one, whose manifests have the name.
+    // The manifests in each copy's stored description still name the erased path, so it is written from scratch.
     status.homes.iter_mut().flat_map(|home| &mut home.claim.description).for_each(|it| it.written = None);
     Ok(erasure)
 }
@@ -105,7 +105,7 @@ fn check(status: &DatasetStatus, rewritten: &BTreeMap<String, Built>) -> Result<
     Ok(())
 }
 
-/// Has a copy keep the manifest `new` in place of `old`.
+/// Makes a copy keep the manifest `new` in place of `old`.
 fn replace_root(home: &mut Home, path: &RelativePath, old: &String, new: &str) {
     home.keeping.lacking.remove(old);
     // If the erased file is the one that is known to be lost, the next pass or verification finds any others.

@@ -34,10 +34,11 @@ pub fn add_producer(status: &mut DatasetStatus, number: u64, producer: &Producer
     }
 }
 
-/// Jobs, with the versions that they read and wrote. Each version has its namespace here.
+/// Jobs, with the versions that they read and wrote. Within the graph, every version's id includes its namespace.
 #[derive(Debug, Default)]
 pub struct Graph {
-    /// The jobs, by uid and by the user who has reported them, if one has. A client chooses the uid of its run.
+    /// The jobs, by their uid and the user who reported them, if any. The user is part of the key because clients
+    /// choose the uids of their runs, so two users could choose the same one.
     runs: BTreeMap<(String, String), Run>,
     /// The uid and name that a renamed dataset has now, by its earlier uids.
     renamed: BTreeMap<String, (String, String)>,

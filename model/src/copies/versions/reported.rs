@@ -202,8 +202,8 @@ pub fn version_at(status: &DatasetStatus, time: Timestamp) -> Option<&Version> {
     status.resolve_listing(&time.to_string(), time).ok()
 }
 
-/// Records that a run has written a dataset: the version `number` or, without it, what the scan finds that
-/// `request_scan` asks for. Returns a message if too many runs are waiting for a scan.
+/// Records that a run has written version `number` of a dataset. Without a number, calls `request_scan`, and the run
+/// waits for the version that this scan finds. Returns a message if too many runs are waiting for a scan.
 pub fn record(
     status: &mut DatasetStatus,
     run: &Producer,

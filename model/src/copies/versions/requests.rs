@@ -127,7 +127,7 @@ fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     Some(status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag))?.number)
 }
 
-/// Checks that a tag can leave its version, unless that is the version `stays_at`.
+/// Checks that a tag can be removed or moved without losing its version. `stays_at` is the version that gets the tag.
 ///
 /// # Errors
 /// If the version's last copy is in a cache, and would go with the tag.

@@ -48,7 +48,8 @@ pub(crate) fn record(status: &mut DatasetStatus, policy: Option<Policy>, now: Ti
     cover_gaps(status);
 }
 
-/// Keeps each restore point for as long as it is the nearest one before some time within `keep`.
+/// Counts each restore point's retention time from the time of the next one at the earliest. A user who goes back to a
+/// moment between the two needs the earlier point.
 fn cover_gaps(status: &mut DatasetStatus) {
     let times: Vec<Timestamp> = status.restore_points().map(|version| version.time).collect();
     for version in &mut status.versions {
@@ -115,7 +116,7 @@ pub(crate) fn thin(status: &mut DatasetStatus, now: Timestamp) {
     };
     let mut points: Vec<Earlier> = status.versions.iter().filter_map(earlier).collect();
     points.sort_by_key(|point| (point.until, point.number));
-    // The version that came first need not be the first here, because the dataset may have returned to it.
+    // The oldest version need not be first in `points`, because the dataset may have returned to it later.
     let first = status.restore_points().min_by_key(|version| version.time).map(|version| version.number);
     while points.len() > COUNT {
         // Of equally valuable points the newest is dropped. Damage spreads over time, so a user will want the first

@@ -27,7 +27,8 @@ fn awaits_inheritance(status: &DatasetStatus, version: &Version) -> bool {
     version.inherits.is_none() && makers_before(status, version).next().is_some()
 }
 
-/// A version that has lost a file at the sources is not compared again.
+/// Whether a tagged version has yet to be compared with the version that the sources have now. Once the sources have
+/// lost one of its files, it is not compared again.
 fn awaits_sources(status: &DatasetStatus, version: &Version) -> bool {
     let is_open =
         |scanned: &Version| version.compared_with.is_none_or(|it| it.has_all_files && it.version != scanned.number);
@@ -50,7 +51,8 @@ fn candidates<'a>(status: &'a DatasetStatus, version: &Version) -> (Vec<&'a Vers
     (makers_before(status, version).filter(is_alive).take(MAX_INHERITED + 1).collect(), is_truncated)
 }
 
-/// The version that the jobs of `made` began with, or the nearest earlier one. `None` if all files count as theirs.
+/// The version from which the jobs that wrote `made` started, or the nearest earlier one. `None` if there is no such
+/// version; all files of `made` then count as written by these jobs.
 fn start_of<'a>(status: &'a DatasetStatus, made: &Version) -> Option<&'a Version> {
     let start = made.made_by.iter().filter_map(|job| job.start_version).min().unwrap_or(u64::MAX);
     status
@@ -70,7 +72,8 @@ pub(super) fn ancestors(status: &DatasetStatus, version: &Version) -> BTreeSet<u
     all.flatten().map(|it| it.number).collect()
 }
 
-/// Makes the decisions that are due. One that needs a missing block stays open.
+/// Makes the comparisons that are due: which jobs each version inherits, and whether the sources still have all files
+/// of each tagged version. A comparison that lacks a manifest block stays due.
 pub fn compare(status: &mut DatasetStatus, get: &impl Fn(&BlockHash) -> Option<Bytes>) {
     let (empty, empty_block) = empty_tree();
     let get = |hash: &BlockHash| if *hash == empty.block() { Some(empty_block.clone()) } else { get(hash) };
@@ -134,7 +137,8 @@ fn keeps_written_file(
     later: Root,
     get: &impl Fn(&BlockHash) -> Option<Bytes>,
 ) -> Result<bool, ReadError> {
-    // Both comparisons run in the order of the paths. Going back from `written`, the job's files are the ones that go.
+    // The files that the job wrote are those of `written` that `start` lacks. Both lists of differences are in path
+    // order, so one walk over them finds a written file that `later` has not lost.
     let mut written_files = Differences::new(written, start);
     let mut lost_files = Differences::new(written, later);
     let mut lost = next_lost(&mut lost_files, get)?;

@@ -116,7 +116,7 @@ fn explain_route(route: Option<&Route>, phase: &mut String, message: &mut String
     (route.description.clone(), route.relayed.as_ref().map(|it| it.relay.cluster.clone()).unwrap_or_default())
 }
 
-/// A text for the status of a cluster's own Dataset. Empty if the cluster's agent is too old to show it.
+/// Returns `text` for the status of a Kubernetes cluster's Dataset. Empty if the cluster's agent is too old to show it.
 fn notice(inputs: &Inputs<'_>, cluster: &str, text: Option<String>) -> String {
     let shows_it = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELAYED_CACHES));
     if shows_it { text.unwrap_or_default() } else { String::new() }

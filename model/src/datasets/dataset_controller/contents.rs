@@ -18,7 +18,7 @@ use crate::text::count;
 
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
     if reads_contents(&inputs.dataset.metadata) {
-        // When one description has ended, the next may be due.
+        // If one version has just been described, a newer version may already be waiting for its description.
         if describe(inputs, next) {
             describe(inputs, next);
         }
@@ -44,7 +44,7 @@ fn at_sources<'a>(inputs: &Inputs<'_>, status: &'a DatasetStatus) -> Option<&'a 
     status.version_at_sources().filter(|version| is_current_spec && !version.lacks_manifest)
 }
 
-/// Returns whether a description has just ended.
+/// Assigns the reading of a version's tables and README if that is due. Returns whether such work has just ended.
 fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     let status = &next.status;
     // A user's rescan also repeats the description, which tries the skipped files again and restores lost blocks.
@@ -52,7 +52,8 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
     let request = if is_by_user { &status.scan.rescan_handled } else { &status.contents.rescan_handled }.clone();
     let is_due = |version: &&Version| version.contents_root.is_none() || request != status.contents.rescan_handled;
     let latest = at_sources(inputs, status);
-    // After a failure the sources are tried for their latest version, which they are more likely to have.
+    // Work that has begun continues with its version. After a failure it switches to the latest version, whose files
+    // the sources are more likely to have.
     let begun = status.contents.describing.filter(|_| latest.is_some() && status.contents.problem.is_empty());
     let Some(version) = begun.and_then(|number| status.version_numbered(number)).or(latest.filter(is_due)) else {
         next.status.contents.describing = None;
@@ -76,7 +77,8 @@ fn describe(inputs: &Inputs<'_>, next: &mut Plan) -> bool {
 fn add_digests(inputs: &Inputs<'_>, next: &mut Plan) {
     let status = &next.status;
     let Some(request) = inputs.dataset.metadata.annotations.get(DIGESTS_REQUESTED) else { return };
-    // The request comes with one for a scan, and is about the files that this scan finds.
+    // A request for digests comes together with a request for a scan. Wait for that scan, because the user means the
+    // files that it finds.
     if *request == status.contents.digests_handled || rescan::is_requested_by_user_of(inputs.dataset, status) {
         return;
     }

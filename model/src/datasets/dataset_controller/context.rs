@@ -35,7 +35,7 @@ pub struct Inputs<'a> {
     /// The uids of the unfinished operations that are not paused, cancelled or being deleted. Only these may hold the
     /// dataset's writers.
     pub active: &'a [&'a str],
-    /// The uids of those that are paused.
+    /// The uids of the unfinished operations that are paused.
     pub paused: &'a [&'a str],
     /// The mounts of the dataset.
     pub mounts: &'a [&'a DatasetMount],

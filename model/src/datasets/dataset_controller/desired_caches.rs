@@ -22,7 +22,7 @@ pub(super) const PENDING: &str = "Pending";
 pub(super) struct DesiredCache<'a> {
     /// Whether the cache must hold the dataset's current version, whichever that is.
     pub follows: bool,
-    /// Only pods that may still be using it ask for the current version.
+    /// Whether the current version is kept only for pods that may still be using it.
     pub is_released: bool,
     /// The Placements that ask for the current version.
     pub placements: Vec<&'a Placement>,
@@ -107,7 +107,8 @@ pub(super) fn collect<'a>(
     for (cluster, pin) in &pins.jobs {
         desired.entry((*cluster).to_owned()).or_default().version(pin).references.insert(pin.number.to_string());
     }
-    // This comes last, so that only what nothing else asks for counts as released.
+    // This follows the mounts, Placements and jobs, so that a version counts as released only if none of them asks for
+    // it.
     for (cluster, pin) in &pins.claimed {
         let version = desired.entry((*cluster).to_owned()).or_default().kept_version(pin);
         if version.references.insert(pin.number.to_string()) {

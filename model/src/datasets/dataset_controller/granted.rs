@@ -21,7 +21,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
     next.status.outside.clear();
     let grants = &*inputs.registry.grants;
     let mut objects = inputs.mounts.iter().map(|mount| &mount.metadata).chain([&inputs.dataset.metadata]);
-    // While everything is granted to everyone and no object is confined, there is nothing to enforce.
+    // If everything is granted to everyone, and no object or runtime is confined, there is nothing to enforce.
     if grants.is_open()
         && !has_users_runtime(inputs)
         && !objects.any(|object| Boundary::of(grants, inputs.clusters, object).is_confined())
@@ -88,7 +88,7 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
 }
 
 /// Shows in the status of each engine and CacheLocation why its cluster was refused. `unserved` has the reasons by
-/// cluster. The CacheLocation is dropped instead if the namespace may not choose that cluster at all.
+/// cluster. The CacheLocation is dropped instead if the hub may not choose that cluster for the dataset.
 fn show_refusals(inputs: &Inputs<'_>, next: &mut Plan, mut unserved: BTreeMap<String, String>) {
     for engine in &mut next.status.engines {
         if let Some(why) = unserved.get(&engine.cluster) {
@@ -104,8 +104,8 @@ fn show_refusals(inputs: &Inputs<'_>, next: &mut Plan, mut unserved: BTreeMap<St
     });
 }
 
-/// The missing grants of relays, by the cluster that reads. A cache ends with the grant of its source, also if another
-/// cluster opens that source for it.
+/// The refusals of relays that lack a grant, by the cluster that reads through them. A cache needs the grant for its
+/// source even if another cluster opens that source for it.
 fn refused_relays(inputs: &Inputs<'_>, next: &Plan) -> BTreeMap<String, String> {
     let boundary = Boundary::of(&inputs.registry.grants, inputs.clusters, &inputs.dataset.metadata);
     let refusal = |(cluster, WorkById(work)): &(String, WorkById)| {

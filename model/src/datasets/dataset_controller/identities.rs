@@ -7,8 +7,8 @@ use crate::protocol::report::CachePhase;
 use crate::reason::Reason;
 use crate::tenancy::lending::{self, Access};
 
-/// Marks such caches and mounts as failed, and unassigns the mounts. A cache stays assigned, because its assignment is
-/// how an agent whose pods still read the cache learns that the identity was withdrawn.
+/// Marks the caches and mounts that lack the identity as failed, and unassigns the mounts. A cache stays assigned,
+/// because its assignment is how an agent whose pods still read the cache learns that the identity was withdrawn.
 pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
     let mut refused_mounts = Vec::new();
     for (cluster, WorkById(work)) in &next.assignments {

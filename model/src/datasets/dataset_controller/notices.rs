@@ -22,8 +22,8 @@ fn tagged(status: &DatasetStatus, tag: &str) -> Option<u64> {
     status.versions.iter().find(|version| version.tags.iter().any(|own| own == tag)).map(|version| version.number)
 }
 
-/// Leaves each reference to one version: the one that has the tag now, or else the newest. Returns the problems of the
-/// Placements whose versions have lost their reference.
+/// After a tag has moved, several versions may ask for the claim of that name. Gives it to the version that has the tag
+/// now, or else to the newest. Returns a problem for each Placement whose version has lost the claim.
 pub(super) fn settle_tags(status: &DatasetStatus, cache: &mut DesiredCache<'_>) -> Vec<ClaimProblem> {
     let mut askers: BTreeMap<String, BTreeSet<u64>> = BTreeMap::new();
     for (number, version) in &cache.versions {

@@ -84,7 +84,7 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         }
     }
     for (cluster, claimed) in routes.claimed() {
-        // A report can keep a version that was pinned, but cannot ask for another one.
+        // An agent's report can keep a version pinned for its pods, but cannot pin a version that was not in use.
         let versions = claimed.pinned.iter().filter_map(|number| next.status.version_numbered(*number));
         for version in versions.filter(|version| version.in_use) {
             in_use.insert(version.number);

@@ -26,7 +26,8 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
             // The claim that follows the dataset is always included. A new Placement for it would otherwise look ready
             // until this status is written again.
             versions.insert("");
-            // The report may be about the version that a tag's claim was for until now.
+            // If a tag has moved, the report may still describe the previous version's claim. So look the claim up
+            // together with its version number, if the agent is new enough to report that.
             let is_numbered =
                 inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELEASED_CACHES));
             let work = assigned.get(cluster).filter(|_| is_numbered);

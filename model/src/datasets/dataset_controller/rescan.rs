@@ -52,8 +52,8 @@ pub fn due(dataset: &Dataset) -> Option<Timestamp> {
     full_scan_due(dataset).into_iter().chain(dataset.status.as_ref().and_then(scan_due_for_change)).min()
 }
 
-/// Takes back the times that a clock has recorded while it was ahead, which would postpone scans and verifications for
-/// as long as it was ahead.
+/// Resets the times that lie in the future to `now`. A clock that was ahead has recorded them, and they would postpone
+/// scans and verifications.
 pub(super) fn forget_future_times(status: &mut DatasetStatus, now: Timestamp) {
     const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
     let verified = status.homes.iter_mut().map(|home| &mut home.keeping.verified_time);

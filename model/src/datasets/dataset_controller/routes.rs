@@ -19,7 +19,7 @@ use crate::registration;
 use crate::routing::cache_routes::{CacheRoute, Relayed, Search};
 use crate::routing::route::Source;
 
-/// How one cluster reads one version. By default it has only what is cached.
+/// How one cluster reads one version. With the default value, the cluster can read only the files that it has cached.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Route {
     /// The place that the cluster may open itself.
@@ -179,7 +179,7 @@ impl<'a> Routes<'a> {
         let connections = format!("{SHARED_CONNECTIONS}{}", short_hash(&path.to_string(), 16));
         let served =
             ServedCache { connections: connections.clone(), root: relay.source.is_none().then(|| root.to_owned()) };
-        // The name changes with what is served, so that the two ends never take it for different things.
+        // The relay's name is a hash of what it serves, so its two ends can never mean different data by the same name.
         let identity = serde_json::json!([self.dataset.metadata.uid, owner, reader, served.root, endpoints]);
         let operation = format!("cache-{}", short_hash(&identity.to_string(), 32));
         let describe = |endpoint: &Endpoint| RelayedSource {

@@ -16,7 +16,8 @@ pub(super) struct WriteReach {
     pub is_cut_off: bool,
 }
 
-/// `cache` is the cluster's assignment, which has its sources, relay and fallbacks already.
+/// Finds out whether `cluster` reaches the write `targets`. `cache` is the cluster's assignment, which has its sources,
+/// relay and fallbacks already.
 pub(super) fn find(
     inputs: &Inputs<'_>,
     status: &DatasetStatus,
@@ -34,7 +35,7 @@ pub(super) fn find(
         return WriteReach { probe: None, is_cut_off: true };
     }
     let can_probe = inputs.clusters.get(cluster).is_some_and(|it| features::supports(it, features::RELAYED_CACHES));
-    // Without fallbacks, the probe for reading tells the same.
+    // A cache without fallbacks needs no separate probe, because its probe for reading tries the same buckets.
     if !can_probe || cache.fallbacks.is_empty() || !cache.places().any(is_target) {
         return WriteReach::default();
     }

@@ -11,7 +11,8 @@ use crate::kinds::{Home, HomeState};
 pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version> {
     let accepted = choose(state, chosen)?;
     if accepted.number != state.protection.version {
-        // Only a pass that has just left files behind may have brought an incomplete version.
+        // The list of busy files describes one pass from the sources. It is dropped if the new version came another
+        // way.
         state.protection.busy_files.take_if(|_| !state.has_read_source);
         alarm::note_new_version(state, chosen, &accepted);
         (state.protection.version, state.protection.files) = (accepted.number, accepted.files);

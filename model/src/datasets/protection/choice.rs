@@ -279,8 +279,8 @@ fn domain(state: &State<'_>, spread_by: &str, site: &Site, storage: Option<&Stor
         let own = storage.and_then(|storage| storage.metadata.labels.get(key));
         own.or_else(|| state.inputs.clusters.get(cluster)?.metadata.labels.get(key)).cloned()
     };
-    // A Storage's own site takes precedence. For prices a folder is where its agent is, but the folder may be on a
-    // volume of another cloud, and fail with that cloud.
+    // A Storage's own site takes precedence over its agent's. A folder may be on a volume of another cloud than its
+    // agent, and then fails together with that cloud.
     let site = storage.and_then(sites::of_storage).unwrap_or_default().or(site);
     let known = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     match spread_by {

@@ -60,7 +60,7 @@ pub(super) fn sync_state(
             return SyncState::Needs(Need::Version(version.number));
         }
     }
-    // Nobody has watched a copy from before the rule, so it counts only after a pass that refills it if need be.
+    // A copy that is older than the rule may have lost files unnoticed. So it counts only after a pass has checked it.
     let is_unwatched = |home: &Home| {
         home.rule.is_empty() && home.keeping.protected_time.is_none() && Some(home.verified_time) < protected_since
     };

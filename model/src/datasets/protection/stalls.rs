@@ -11,7 +11,7 @@ use crate::kinds::dataset::Blocked;
 /// How long an obstacle must last before a rule or a drain counts as stalled.
 const GRACE: SignedDuration = SignedDuration::from_secs(5);
 
-/// Takes back the stalls that this reconcile has found and that have not lasted long enough yet.
+/// Clears the stalls that this reconcile has found, unless their obstacle has already lasted for [`GRACE`].
 pub(super) fn confirm(state: &mut State<'_>) {
     let earlier = std::mem::take(&mut state.protection.blocked);
     let mut rules = std::mem::take(&mut state.protection.rules);

@@ -47,7 +47,8 @@ pub(super) fn forget_failures(task: &mut CopyTask) {
     *task = CopyTask { storage: task.storage.clone(), operation: task.operation.clone(), ..CopyTask::default() };
 }
 
-/// Has the tasks that failed start afresh, because a user has changed a rule or asked for that. An alarm stays.
+/// Forgets the failures of all tasks, because a user has changed a rule or asked for a retry. A task that has raised
+/// the alarm keeps its failure.
 pub(super) fn retry(state: &mut State<'_>) {
     for task in state.protection.tasks.iter_mut().filter(|task| task.failures > 0 && !alarm::has_refused(task)) {
         let CopyTask { running, reads_source, .. } = *task;

@@ -113,7 +113,7 @@ pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &Ca
 /// The room that one dataset of a Workload needs on each of its workers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// The root of the version. Claims that show the same one share their cache.
+    /// The root of the version. Claims with the same root share their cache, and so need the room only once.
     pub root: String,
     pub bytes: u64,
     /// The capacity of each worker, by its name.

@@ -87,8 +87,9 @@ fn is_key(name: &str) -> bool {
 }
 
 impl End {
-    /// Adds the options that an agent has read from the command's files. An end with fixed keys or without any needed the
-    /// command's variables only for that, and loses them, so that any cluster can open it.
+    /// Adds the options that an agent has read from the user's cloud configuration. Unless the end uses the agent's
+    /// identity, the command's variables are not needed any more. They are then dropped, so that any cluster can open
+    /// it.
     pub fn settle(&mut self, settings: BTreeMap<String, String>) {
         self.options.extend(settings);
         if !lending::is_agent(&self.options) {

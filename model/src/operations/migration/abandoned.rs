@@ -65,7 +65,8 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     };
     let source = &cutover.source.mount_point;
     let problem = rescan::problem(&state.known, inputs.clusters);
-    // Such a source is not lost. The entry that has stopped its scan is itself a change, and may hide others.
+    // A source whose scan has stopped at an unsupported entry still exists. That entry is itself a change since the
+    // cutover, and may hide further changes.
     let has_odd_entry = problem.as_ref().is_some_and(|why| why.contains(SKIPPING_ADVICE));
     let unlisted = problem.map(|why| {
         let time = rescan::version_time(&state.known);
@@ -113,7 +114,8 @@ fn describe(state: &mut State<'_>, cutover: &Cutover, work: &MigrateWork, result
             && home.is_ready_with(&current.root)
     };
     if state.known.homes.iter().any(is_synced_back) {
-        // Without `deleteForeign`, that sync has left the files which were deleted from the new source.
+        // The user has synced the changes back to the old source. Without `deleteForeign`, that sync has left the files
+        // there that were deleted from the new source.
         let deleted = result.changes.at_source().saturating_sub(current.files);
         return (deleted > 0).then(|| format!("{deleted} removed, which the old source still has"));
     }

@@ -116,7 +116,8 @@ fn describe_lack(home: &Home) -> Option<String> {
     (!lacks.is_empty()).then(|| format!("the last sync to {} ended with {}", home.uri, lacks.join(" and ")))
 }
 
-/// The keys that the last pass has put into a copy beside its version. A check reads only the version.
+/// A note on the keys that the last pass copied although no version can hold them. A check reads only the version's
+/// files, so it misses these keys.
 fn describe_unchecked(home: &Home) -> Option<String> {
     let counts = home.account.as_ref()?.counts;
     let keys = (counts.equal + counts.copied).checked_sub(home.files).filter(|keys| *keys > 0)?;

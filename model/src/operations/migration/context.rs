@@ -173,8 +173,8 @@ impl<'a> State<'a> {
     fn mark_first_sync(&mut self, work: Option<&MigrateWork>) {
         let DataMigrate { metadata, spec, .. } = self.inputs.operation;
         self.known.first_sync.take_if(|sync| *sync == metadata.uid);
-        // A sync that has the rest to list may also be waiting for a Link's window, or for its agent.
-        // It must not hold up the scan for an earlier operation, which may be waiting for that scan.
+        // If the scan has left the rest of its listing to this sync, the sync counts even while it waits for a Link's
+        // window or its agent. It does not count while an earlier operation comes first, which may need that scan.
         let is_next = self.inputs.earlier.is_none() && !self.status.operation.phase.is_final();
         let will_list = self.size_is_unknown() && is_next && spec.version.is_empty();
         let reads_sources = self.awaits_listing || will_list || work.is_some_and(|work| work.root.is_none());
@@ -336,8 +336,9 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Notes which version was copied, if it was chosen or read from a copy, and reports what the source has beside
-    /// that. Returns a remark for the message on the files that were left out, unless a verdict has them.
+    /// Adds a note on which version was copied, if it was chosen or read from a copy, and reports the source's entries
+    /// that this version lacks. Returns a remark on the files that were left out, unless the verdict already names
+    /// them.
     pub(super) fn remarks(&mut self, is_from_copy: bool) -> String {
         let left_out = self.left_out_by_scan(is_from_copy);
         if let Some(version) = self.status.version.and_then(|number| self.known.version_numbered(number)) {

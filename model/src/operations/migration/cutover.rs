@@ -210,7 +210,8 @@ pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &Migrate
 
 /// Describes the source's entries that are not copied. They would be lost when the old source is deleted.
 fn left_out(state: &State<'_>, work: &MigrateWork, result: &PassResult) -> Option<String> {
-    // An entry that has vanished is not missing. It shows a writer, for whom the next pass waits.
+    // An entry that vanished during the pass does not count. It only shows that a program is still writing, and the
+    // next pass waits for that to end.
     if result.account().lacking() > result.files.count(FileReason::Vanished) {
         return Some(format!("the source has entries that are not copied ({})", result.files.line()));
     }
@@ -238,7 +239,7 @@ struct ForeignPaths {
 /// that were excluded when the mirror was last the source. `None` if there are too many paths to exclude.
 fn divide(result: &PassResult, earlier: Option<&[String]>) -> Option<ForeignPaths> {
     let is_whole = result.files.count(FileReason::Foreign) <= result.foreign.len() as u64;
-    // Directory markers and keys that are no paths are in no version, so they need no pattern.
+    // Directory markers and keys such as `a//b` never enter a version, so they need no exclude pattern.
     let foreign = result.foreign.iter().filter(|path| !is_within(path, RAW_KEYS)).cloned();
     let Some(earlier) = earlier else {
         return is_whole.then(|| ForeignPaths { excluded: foreign.collect(), included: Vec::new() });
@@ -331,7 +332,7 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     await_scan(state)
 }
 
-/// The result message of a cutover. What the user should know beside it replaces the notes of the last pass.
+/// Returns the result message of a cutover, and replaces the notes of the last pass with notes about the cutover.
 fn describe(
     state: &mut State<'_>,
     dataset: &Dataset,
@@ -406,7 +407,7 @@ pub(super) fn undo(state: &mut State<'_>, dataset: &Dataset) -> Next {
             return next;
         }
         state.status.passes.remark += &kept;
-        // That scan has listed the source that the dataset now leaves.
+        // Forget the operation's scan, because it has listed the source that the dataset now leaves.
         state.status.operation.scan = None;
         let had_writers = own_hold(state).is_some_and(|hold| hold.has_writers) || state.known.scan.has_pending_change();
         state.known = status;

@@ -20,7 +20,8 @@ pub(super) fn applies(operation: &DataMigrate) -> bool {
     operation.spec.mode == MigrateMode::Sync && is_registered(&operation.metadata)
 }
 
-/// Makes the part of a sync between locations such a sync too, and passes on what its command has asked for.
+/// A sync with several targets runs one part for each. If the `whole` is a sync between locations, marks the `part` as
+/// one too, and copies the annotations that the command has set.
 pub(super) fn mark_part(whole: &ObjectMeta, part: &mut ObjectMeta) {
     part.labels.extend(whole.labels.get(REGISTERED).map(|value| (REGISTERED.to_owned(), value.clone())));
     for key in [CONTINUES, UMASK, UNTRIED, NAMES_CHANGES] {
@@ -38,7 +39,8 @@ pub(super) fn pass(operation: &DataMigrate, dataset: &Dataset) -> Option<Locatio
         filters: route::mount_endpoints(dataset).into_iter().map(|source| (source.path, source.filter)).collect(),
         gives_up: !operation.follows() && !is_for_rule,
         is_untried: operation.metadata.annotations.contains_key(UNTRIED),
-        // The hub has set `skip_unsupported` there, so no user has agreed to do without unreadable files.
+        // For a registered dataset, the hub and not a user has set `skip_unsupported`. So nobody has agreed to do
+        // without unreadable files.
         needs_readable: is_registered(&dataset.metadata),
         umask: operation.metadata.annotations.get(UMASK).and_then(|text| modes::parse_umask(text)),
     })

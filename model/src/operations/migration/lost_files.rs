@@ -16,7 +16,7 @@ pub(super) fn has_any(report: &MigrateReport) -> bool {
     report.result.as_ref().is_some_and(|result| result.files.count(FileReason::Lost) > 0)
 }
 
-/// Handles the end of such a pass.
+/// Handles the end of a pass that has found files of its version lost.
 pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
     let (reason, message) = mirror::ended(state, work, report).err().unwrap_or_default();
     let result = report.result.as_deref().cloned().unwrap_or_default();

@@ -184,9 +184,10 @@ pub(super) fn sources(
     }
     let (prices, all) = (cheapest::prices(state, dataset, inputs.operation.spec.verify), [&own[..], &copies].concat());
     let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
-    // A scan cannot confirm that the owners in a copy are current, since they are no part of a version.
-    // A copy does not show which entries the sources leave out, and a sync between locations must not remove those.
-    // Nor must `deleteForeign`. A claim gets the links that versions leave out.
+    // In these cases a copy cannot stand in for the sources, even if it is cheaper. Owners are no part of a version, so
+    // a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave out,
+    // which `deleteForeign` and a sync between locations must not remove. And a PersistentVolumeClaim gets the links
+    // that versions leave out.
     let has_left_out = state.known.report.as_ref().is_some_and(|report| report.left_out > 0);
     let needs_sources = inputs.operation.spec.copy.keep_owners
         || state.action.mirror().delete_foreign

@@ -56,7 +56,8 @@ fn preconditions(
     let others = others.filter(|it| !(came_first && it.is_source_on(target, inputs.clusters)));
     let may_share = came_first || names_location(state);
     let gives_way = |other: &Occupant| may_share && other.gives_way && other.namespace == meta.namespace;
-    // The dataset's own source never gives way, and neither does what may be the target under another address.
+    // Among the dataset's own places, only a copy nested with the target may be overlapped. Its source never may, and
+    // neither may a copy with the target's URI, which could be the target itself under another Storage.
     let is_nested_copy = |own: &Occupant| own.role == overlaps::Role::Copy && own.endpoint.uri != endpoint.uri;
     let own = own.iter().filter(|own| Some(&own.copy) != itself.as_ref() && !(is_nested_copy(own) && gives_way(own)));
     overlaps::preconditions(target, own.chain(others.filter(|other| !gives_way(other))), inputs.clusters)
@@ -209,7 +210,8 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         && let Some(home) = state.home_of(work).filter(|home| !home.root.is_empty() || !home.mirror)
     {
         claims::lose(home, &problem.message, false);
-        // Repeated attempts must not catch up with a claim that is ahead.
+        // A sync between locations tries again after a conflict, and each attempt raises the counter. Undo that, or the
+        // counter would in time catch up with a claim that is ahead of the hub.
         home.claim.counter = home.claim.counter.saturating_sub(work.location().is_some().into());
     }
     if work.updates_mirror()
@@ -229,7 +231,8 @@ pub(super) fn ended(state: &mut State<'_>, cluster: &str, work: &MigrateWork, re
         && let Some(home) = state.home_of(work)
     {
         home.claim.changed_at = home.claim.counter;
-        // Writing a plain claim once more could displace that of the next source which shares the directory.
+        // The pass has stored this plain claim, so mark it as written. Writing it again could overwrite the claim of
+        // another source that shares the directory.
         if let Some((_, token)) = work.preconditions.as_ref().and_then(|it| it.claim.as_ref())
             && token.claim.is_plain()
         {

@@ -19,7 +19,7 @@ use crate::routing::route::{self, NoRoute, Route, Source};
 /// How long a follower trusts a failed probe. The store may only have been down, and the first route is often cheaper.
 const TRUSTED_FOR: SignedDuration = SignedDuration::from_hours(1);
 
-/// The ends that this operation has found to be private.
+/// The ends (source or target) that this operation has found to be reachable only from their own clusters.
 pub(super) fn found(state: &State<'_>) -> Ends {
     state.status.passes.private_stores.as_ref().map(|found| found.ends).unwrap_or_default()
 }
@@ -68,7 +68,7 @@ pub(super) fn record(state: &mut State<'_>, executor: &str, work: &MigrateWork, 
     let mut errors = passes.private_stores.take().map(|found| found.errors).unwrap_or_default();
     errors.push(format!("tried by {executor}: {message}"));
     passes.private_stores = Some(PrivateStores { ends, errors, time: state.inputs.now });
-    // The pass has taken nothing over, so the option applies to the next one.
+    // The pass ended before it took the copy over, so `takeOver` must still apply to the next pass.
     let claim = work.preconditions.as_ref().and_then(|preconditions| preconditions.claim.as_ref());
     passes.took_over &= !(work.updates_mirror() && claim.is_some_and(|(_, token)| token.take_over));
     true

@@ -9,7 +9,7 @@ use crate::protocol::desired::{Keep, MigrateWork};
 use crate::protocol::features;
 use crate::protocol::report::{MigratePhase, MigrateReport};
 
-/// The annotation on a part whose version the hub has chosen, and not the user.
+/// The annotation on one target's part of an operation, if the hub and not the user has chosen the version to copy.
 pub(super) const UPSTREAM_VERSION: &str = "fluvial.io/upstream-version";
 
 /// Whether a pass restores a version that a user has named, to a mirror that no rule maintains.
@@ -92,7 +92,8 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
     }
 }
 
-/// Says so in the result if the mirror had a tagged version before this step, and no copy keeps that version now.
+/// Adds a warning to the result if the mirror had a tagged version before this step, and no copy keeps that version
+/// now.
 pub(super) fn note_unkept_version(state: &mut State<'_>, work: &MigrateWork) {
     let mut before = state.inputs.dataset.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
     let storage = state.inputs.operation.target();

@@ -161,7 +161,7 @@ pub(super) fn remarks(done: &Changes, stopped_by: Option<Limit>) -> Vec<String> 
     remarks
 }
 
-/// A sentence on what happens to how many files that are somebody else's.
+/// A sentence about files that Fluvial did not write. Each of the `steps` is a verb and a number of files.
 fn of_others(start: &str, steps: [(&str, u64); 3]) -> Option<String> {
     let steps = steps.iter().filter(|(_, files)| *files > 0);
     let parts: Vec<String> = steps.map(|(verb, files)| format!("{verb} {}", count(*files, "file", "files"))).collect();

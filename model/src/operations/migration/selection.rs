@@ -11,8 +11,8 @@ use crate::reason::Reason;
 pub(super) fn refusal(state: &State<'_>, work: &MigrateWork, report: &MigrateReport) -> Option<(Reason, String)> {
     let result = report.result.as_deref()?;
     let files = match &report.version {
-        // A version lacks the keys that are no files. An entry that is left out does not count: it may be a directory
-        // that could not be entered, and so was never put to the filter.
+        // The account also counts the keys that no version can hold. Entries that were left out do not count as
+        // selected: one may be a directory that could not be entered, so that the filter never saw its files.
         Some(version) => version.totals.files.max(result.account().source.saturating_sub(result.account().left_out)),
         // An estimate for a few changed paths does not count the others.
         None if work.pass.as_ref()?.follows.as_ref().is_some_and(Follows::is_partial) => return None,

@@ -49,8 +49,9 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     if operation.spec.mode == MigrateMode::Copy {
         rules.max_delete.get_or_insert(0);
     } else if rules.delete_foreign {
-        // Half of the files is no useful limit here: a new claim may hold only what its application has made, and a
-        // database that is closed loses two of its three files. An empty source still stops the pass.
+        // The default limit, half of the files, is too strict here. A new claim may hold only a few files that its
+        // application has made, and closing a database can remove two of its three files. An empty source still stops
+        // the pass.
         rules.max_delete.get_or_insert(UNLIMITED);
     }
     let task = Task::Mirror { previous_root: synced_claims::previous_root(state, cluster, &uri), rules };

@@ -9,19 +9,19 @@ use crate::kinds::dataprocess::ClaimedDataset;
 use crate::reason::Reason;
 use crate::tenancy::residency::Scope;
 
-/// Why a job must not have one of its datasets.
+/// Why a job may not, or may no longer, read one of its datasets.
 #[derive(Debug, Clone)]
 pub(super) struct Loss {
     pub reason: Reason,
     pub message: String,
 }
 
-/// The first dataset that the job must not have. `cluster` is empty until one has been chosen.
+/// The refusal for the first dataset that the job may not read. `cluster` is empty until one has been chosen.
 pub(super) fn first_loss(inputs: &Inputs<'_>, cluster: &str) -> Option<Loss> {
     inputs.operation.all_claims().iter().find_map(|claim| loss(inputs, claim, cluster))
 }
 
-/// Why the job must not have this dataset, if that is so.
+/// Why the job may not read this dataset of another namespace. `None` if it may.
 pub(super) fn loss(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str) -> Option<Loss> {
     let (namespace, name) = claim.shared()?;
     if inputs.unshared.contains(&claim.dataset) {
@@ -37,7 +37,7 @@ pub(super) fn loss(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str) -
     Some(Loss { reason: Reason::NotGranted, message })
 }
 
-/// Why a dataset's namespace does not let it go to a cluster.
+/// Why the grants of a shared dataset's own namespace do not allow the dataset in this cluster.
 fn ungranted(inputs: &Inputs<'_>, claim: &ClaimedDataset, cluster: &str, is_named: bool) -> Option<String> {
     let (namespace, _) = claim.shared()?;
     let scope = Scope { namespace, ..Scope::of(inputs.grants, &inputs.operation.metadata) };

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContentsReport {
-    /// The root and the request ID of the work.
+    /// The root that the assignment named. `request` repeats the assignment's request ID.
     pub root: String,
     pub request: String,
     /// The root of the description, or of the manifest with digests.
     pub result_root: Option<String>,
-    /// How many files have got no digest, and one of them with the reason.
+    /// The number of files that got no digest. `example` names one of them, with the reason.
     pub missing: u64,
     pub example: Option<String>,
     pub problem: Option<Problem>,

@@ -67,7 +67,8 @@ impl LeftOutEntries {
         self.count == 0
     }
 
-    /// Whether `found` has no entry besides these, as far as the two records can tell.
+    /// Whether `found` is empty or has the same entries as this record. Without both hashes, only the counts are
+    /// compared.
     #[must_use]
     pub fn covers(&self, found: &Self) -> bool {
         let lacks_hash = self.hash.is_empty() || found.hash.is_empty();

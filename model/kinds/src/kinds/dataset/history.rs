@@ -118,7 +118,8 @@ pub struct KnownDigests {
 }
 
 impl KnownDigests {
-    /// Chooses between a version's own manifest and the one that a scan has `carried` over.
+    /// Chooses the manifest with the most digests: the version's own if it has all of them, and otherwise the one into
+    /// which a scan has `carried` earlier digests, if there is one.
     pub(super) fn choose(root: &str, is_digested: bool, files: u64, carried: Option<&Self>) -> Self {
         match carried {
             Some(carried) if !is_digested => carried.clone(),
@@ -203,7 +204,8 @@ impl Version {
         KnownDigests::choose(&self.root, self.digested, self.files, self.known_digests.as_ref())
     }
 
-    /// The numbers of the earlier versions whose makers this one inherits.
+    /// The numbers of the earlier versions whose files this version still has, and whose jobs therefore count in its
+    /// lineage.
     #[must_use]
     pub fn inherited(&self) -> &[u64] {
         self.inherits.as_ref().map_or(&[], |inheritance| &inheritance.versions)
@@ -371,7 +373,7 @@ pub struct Erasure {
 pub struct ErasedVersion {
     pub number: u64,
     pub tags: Vec<String>,
-    /// The version that has the same files as it has now, and takes its place.
+    /// The version that replaces this one, because the two have the same files after the erasure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merged_into: Option<u64>,
 }
