@@ -375,6 +375,7 @@ impl Components {
         };
         let grpc = self.grpc_router(own.clone());
         let memory = MemoryBudget::new(limits.memory_bytes);
+        // User queries and metrics have separate engines, so that a scrape never waits for a user's query.
         let catalog = QueryEngine::open(Arc::new(store.clone()), limits.queries).with_files(files.clone());
         let api = api_state(objects, clock, catalog, namespaces, &memory);
         let postgres = server::postgres::server(api.clone(), rights.clone(), audit.clone());
@@ -395,6 +396,7 @@ impl Components {
             Arc::new(metrics),
             (api.catalog.clone(), audit.clone()),
         );
+        // Each router answers its own routes and passes on the rest: web page, hooks, views, and finally the API.
         let api = crate::api::router(api);
         let (rest, hook_task) = hooks::router(objects.clone(), clock.clone(), views::router(views.clone(), api));
         let splices = Arc::new(Splices::new(context.registry.clone(), peers.clone(), context.relay.as_ref()));
@@ -465,8 +467,10 @@ impl Components {
         tasks.spawn(run_repairs(blocks.clone(), objects.clone()));
         tasks.spawn(run_maintenance(blocks, objects.clone()));
         if options.indexes_files {
+            // The indexer and the planner watch `cancel` themselves, so they bypass the wrapper in `Tasks::spawn`.
             tasks.set.spawn(run_indexer(files, cancel.clone().cancelled_owned().boxed()));
         }
+        // The fleet's first hub writes the default roles as part of the store's initial contents.
         if record.first {
             tasks.spawn(setup::bootstrap_store(objects.clone(), record.clone(), clock.clone()).boxed());
         } else {

@@ -101,6 +101,15 @@ pub fn router(state: ViewsState, rest: Router) -> Router {
 
 /// Lists every route, so that tests can check the authorization of each.
 pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
+    let mut routes = hub_routes();
+    routes.extend(dataset_routes());
+    routes.extend(place_routes());
+    routes.extend(report_routes());
+    routes
+}
+
+/// The routes that concern the whole fleet: its hubs, users, keys, metrics and catalog.
+fn hub_routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
     vec![
         ("/metrics", get(boxed(metrics::scrape))),
         ("/api/v1/lineage", post(boxed(openlineage::accept))),
@@ -117,6 +126,12 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
         ("/apis/fluvial.io/v1alpha1/hubs/keys", get(boxed(keys::show))),
         ("/apis/fluvial.io/v1alpha1/hubs/keys/{key}", post(boxed(keys::change))),
         ("/apis/fluvial.io/v1alpha1/hubs/recovery", get(boxed(snapshot::recovery)).delete(boxed(snapshot::settle))),
+    ]
+}
+
+/// The routes for the versions, files and sources of datasets.
+fn dataset_routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
+    vec![
         (
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/versions",
             get(boxed(versions::list)).delete(boxed(erasure::erase)),
@@ -160,6 +175,12 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             delete(boxed(source::abort)),
         ),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/source/scan", post(boxed(source::scan))),
+    ]
+}
+
+/// The routes for the places that hold data, and for the copies in them.
+fn place_routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
+    vec![
         ("/apis/fluvial.io/v1alpha1/accessgrants/{name}/impact", get(boxed(grant_impact::show))),
         ("/apis/fluvial.io/v1alpha1/clusters/{name}/health", get(boxed(health::show))),
         ("/apis/fluvial.io/v1alpha1/storages/{name}/adopt", post(boxed(adopt::adopt))),
@@ -171,6 +192,12 @@ pub(crate) fn routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
             "/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/copies",
             delete(boxed(copies::remove)).post(boxed(copies::transfer)),
         ),
+    ]
+}
+
+/// The routes for the logs of jobs, and for the reports that list files.
+fn report_routes() -> Vec<(&'static str, MethodRouter<ViewsState>)> {
+    vec![
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/dataprocesses/{name}/log", get(boxed(log::read))),
         ("/apis/data.fluid.io/v1alpha1/namespaces/{namespace}/datasets/{name}/report", get(boxed(report::of_dataset))),
         (

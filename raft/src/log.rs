@@ -212,6 +212,8 @@ impl LogStore {
             return Err(LogError::DamagedFile { report: report.replace('\n', " ") });
         }
         let state = Self::load(&db)?;
+        // SQLite silently drops the commits after a damaged part of its write-ahead log. A node that forgot a vote or
+        // an entry could split the fleet, so compare the log with a count of commits that is kept outside it.
         let counter_path = path.with_extension("mark");
         let counter_error = |source| LogError::CommitCounter { path: counter_path.clone(), source };
         let counter = CommitCounter::open(&counter_path).map_err(counter_error)?;
@@ -233,6 +235,7 @@ impl LogStore {
             jobs: Mutex::new(Some(jobs)),
             writer: Mutex::new(None),
         });
+        // `Inner` holds the sender of the writer's queue. A strong reference would keep that queue open forever.
         let shared = Arc::downgrade(&inner);
         let mut writer = Writer { db, health, counter, extent, shared, failed: None, committed: None };
         #[cfg(debug_assertions)]

@@ -143,7 +143,9 @@ impl RaftStore {
             let (dir, projection) = (config.data_dir.clone(), config.projection);
             let (id, cluster, after) = (config.node_id, config.cluster_id.clone(), config.snapshot_after);
             let health = Arc::new(Health::default());
+            // Opening checks the files on disk, which takes too long for an async thread.
             let opened = blocking(move || open_files(&dir, projection, id, &cluster, after, health)).await;
+            // The first error is a failure of the blocking task, and the second is that of `open_files`.
             let Opened { files, machine, shared, snapshots, space } =
                 opened.map_err(|error| OpenError::Start { reason: error.to_string() })??;
             let log = files.log.clone();

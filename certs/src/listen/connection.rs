@@ -79,7 +79,7 @@ impl Connection {
             })
         };
         let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-        let mut over = std::pin::pin!(until_rejected(&peer, &authenticator));
+        let mut rejected = std::pin::pin!(until_rejected(&peer, &authenticator));
         let mut displaced = std::pin::pin!(async {
             match &unauthenticated_slot {
                 Some(unauthenticated_slot) => unauthenticated_slot.displaced().await,
@@ -96,6 +96,8 @@ impl Connection {
                 () = renewal_due(&peer) => {}
             }
         });
+        // Leaving and being rejected both stop new requests. Only a rejection also sets `cut`, a deadline for the
+        // running ones.
         let mut finishing = false;
         let mut cut: Option<Pin<Box<tokio::time::Sleep>>> = None;
         loop {
@@ -106,7 +108,7 @@ impl Connection {
                     }
                     return;
                 }
-                why = over.as_mut(), if cut.is_none() => {
+                why = rejected.as_mut(), if cut.is_none() => {
                     debug!(address = %peer.address, why, "connection closed");
                     finishing = true;
                     connection.as_mut().graceful_shutdown();

@@ -213,6 +213,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
     let Some(fields) = value.as_object_mut() else {
         return Err(bad(format!("the body contains no object: a {} is expected", info.kind)));
     };
+    // The URL already says which kind this is, so the body may omit these fields but must not contradict it.
     for (field, expected) in [("apiVersion", info.api_version()), ("kind", info.kind.to_owned())] {
         match fields.get(field) {
             None | Some(Value::Null) => {
@@ -241,6 +242,7 @@ pub fn decode(kind: &Kind, name: &str, mut value: Value, validation: FieldValida
         )));
     }
     let mut unknown = decoded.unknown;
+    // The hub adds derived fields to the objects that it returns, and a client may send them back.
     unknown.retain(|path| !readiness::is_derived_field(info.kind, path));
     unknown.sort_unstable();
     unknown.dedup();

@@ -97,6 +97,7 @@ pub(super) async fn admit(
     }
     let subject = || Subject::new(info, stored::meta(object, "name"));
     let mut all = wanted(state, info, object).await?;
+    // The locations that the object already had are not checked again.
     let before = match old {
         Some(old) if !all.is_empty() => wanted(state, info, old).await.unwrap_or_default(),
         _ => Vec::new(),
@@ -116,6 +117,7 @@ pub(super) async fn admit(
         }
         warnings.push(why);
     }
+    // From here on, only the locations that use an agent's cloud identity on behalf of a namespace matter.
     all.retain(|it| {
         lending::is_agent(&it.options) && lending::takes_identity(&it.uri) && !it.borrower.namespace.is_empty()
     });
@@ -126,11 +128,13 @@ pub(super) async fn admit(
     let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
     let (grants, uid) = (stored.iter().map(|it| &it.object.spec), stored::meta(object, "uid"));
     let is_covered = |it: &Wanted| {
+        // A grant that was made for one object covers only that object, or the sources of that dataset.
         let counts = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == it.source_of.as_ref();
         grants.clone().any(|grant| grant.owner.as_ref().is_none_or(counts) && it.request().is_covered_by(grant))
     };
     let is_missing = |it: &&Wanted| !before.contains(it) && !is_covered(it);
     let Some(missing) = all.iter().find(is_missing) else { return Ok(None) };
+    // A grant is missing. In a local fleet, the hub creates it for an administrator instead of refusing.
     let clusters = local_clusters(state, extensions).await?;
     if clusters.is_empty() {
         let hint = grants.clone().find_map(|grant| missing.request().other_options(grant));
@@ -138,6 +142,7 @@ pub(super) async fn admit(
         let message = format!("{}forbidden: {hint}{}", subject().described(), missing.request().refusal(None));
         return Err(ApiError::Forbidden { subject: Some(subject()), message });
     }
+    // The new grant replaces the object's earlier one, so it keeps the locations that are still in use.
     let own = grants.clone().find(|grant| grant.owner.as_ref().is_some_and(|owner| owner.uid == uid));
     let granted = all.iter().filter(|it| is_missing(it) || own.is_some_and(|own| it.request().is_covered_by(own)));
     let mut grant = own_grant(info, object, clusters, granted.map(Wanted::granted).collect());

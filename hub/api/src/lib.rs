@@ -172,6 +172,7 @@ async fn serve(State(state): State<ApiState>, request: Request) -> Response {
     answer(&state.for_caller(request.extensions()), request).await.unwrap_or_else(ApiError::into_response)
 }
 
+/// Routes a request, authorizes it, and carries it out.
 async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError> {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path().to_owned();
@@ -198,10 +199,13 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     if let Some(review) = reviews::requested_review(group, version, &texts[skip..]) {
         return reviews::answer(review, &parts, body, &state.memory).await;
     }
+    // Only a caller who may use discovery is told that a path does not exist.
     let target = path::target(group, version, rest, &path).or_else(|error| may_discover().and(Err(error)))?;
     let options = Options::parse(parts.uri.query())?;
     let verb = verb(&parts.method, &target, &options)?;
     let name = target.name.as_deref().unwrap_or_default();
+    // A request that the roles deny may still be allowed in three ways: for the Secrets that hold the keys of Storages,
+    // for the visible part of a read, and for the mount of a shared dataset.
     let body = match allowed(&parts.extensions, verb, target.on(), Some(Subject::new(&target.kind.info, name))) {
         Ok(()) => body,
         Err(_) if fleet_keys::allows(&parts.extensions, &target, verb) => body,
@@ -214,6 +218,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     };
     tracing::debug!(verb = verb.as_str(), kind = target.kind.info.kind, name = ?target.name, "API call");
     let recorded = verb.changes().then(|| state.recorded(&parts.extensions, verb, &target));
+    // The warning lists the Datasets that go with the cluster, so it must be made before the removal begins.
     let removes_cluster = verb == Verb::Delete && admission::is::<fluvial_kinds::kinds::Cluster>(&target.kind.info);
     let warning = if removes_cluster {
         Box::pin(cluster_datasets::removal_warning(state, &parts.extensions, name)).await
@@ -223,6 +228,7 @@ async fn answer(state: &ApiState, request: Request) -> Result<Response, ApiError
     let mut response = act(recorded.as_ref().unwrap_or(state), &target, verb, &options, &parts, body).await?;
     write::warn(&mut response, warning.as_slice());
     if verb.changes() && AuthorizationCache::holds(&target.kind.info.prefix()) {
+        // The caller's next request must already see the rights that this one has changed.
         caller(&parts.extensions).1.catch_up(&*state.objects.store).await;
         if verb != Verb::Create
             && let Err(error) = Box::pin(shares::end_mounts(&state.objects, state.clock.now())).await

@@ -77,6 +77,7 @@ struct WatchState {
 /// Invalid options, or a store error before the first event. Later errors are sent as events.
 pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: &Parts) -> Result<Response, ApiError> {
     let shape = shape(&parts.headers)?;
+    // Each caller may have only so many watches. The slot is held until the stream ends.
     let slot = match caller(&parts.extensions).0.0 {
         Some(identity) => Some(state.watches.enter(&identity.path())?),
         None => None,
@@ -84,6 +85,7 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     let selection = Selection::read(options, &target.kind.info)?;
     let initial_events = options.flag("sendInitialEvents")?;
     let bookmarks = options.flag("allowWatchBookmarks")?;
+    // As in Kubernetes, version 0 means that the client accepts any starting point.
     let version = options.resource_version()?.filter(|version| *version != Revision(0));
     if initial_events && (options.version_match()? != Some(VersionMatch::NotOlderThan) || !bookmarks) {
         let message = "sendInitialEvents needs resourceVersionMatch=NotOlderThan and allowWatchBookmarks=true";
@@ -92,7 +94,9 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
     let prefix = selection.prefix(target);
     let (mut initial, mut first_page) = (None, Vec::new());
     let from = match version {
+        // The client continues from a version that it has seen.
         Some(version) if !initial_events => version,
+        // The client has said `sendInitialEvents=false`, and so wants only the changes from now on.
         None if !initial_events && options.text("sendInitialEvents").is_some() => {
             // A linearizable read makes this replica apply every acknowledged write.
             state.objects.store.get("/registry", Consistency::Linearizable).await?;

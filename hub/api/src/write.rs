@@ -136,6 +136,48 @@ pub async fn create(
     insert(state, target, options, parts, &Manager::updating(options, &parts.headers), wanted).await
 }
 
+/// Completes a new object with its defaults and with what the hub records about the caller. Fails if the object is
+/// invalid, or would let the caller do more than their own rights allow.
+async fn prepare_new(
+    state: &ApiState,
+    target: &Target,
+    parts: &Parts,
+    manager: &Manager,
+    name: &str,
+    object: &mut Value,
+) -> Result<(), ApiError> {
+    let info = &target.kind.info;
+    creator::record(info, &parts.extensions, object);
+    trust::record(info, &parts.extensions, object, None);
+    admission::apply_defaults(info, object, None);
+    validate(target, name, object, None)?;
+    grants::check(&parts.extensions, target, object, None)?;
+    flow_steps::check(&parts.extensions, info, object, None)?;
+    restore_scope::record(&parts.extensions, target, object)?;
+    Box::pin(shared_inputs::record(&state.objects, &parts.extensions, info, object)).await?;
+    manager
+        .record(&Value::Null, &Value::Null, object)
+        .map_err(|message| ApiError::Conflict { subject: Subject::new(info, name), message })?;
+    Ok(())
+}
+
+/// Runs the checks that concern copy rules and cache runtimes, and returns their warnings.
+async fn check_rules_and_runtimes(
+    state: &ApiState,
+    target: &Target,
+    subject: &Subject,
+    object: &Value,
+    old: Option<&Value>,
+) -> Result<Vec<String>, ApiError> {
+    let info = &target.kind.info;
+    let mut warnings: Vec<String> = Vec::new();
+    let checked = admission::rules::check(&state.objects, info, object, old).await;
+    warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+    let checked = (state.check_runtimes)(&state.objects, info, object, old).await;
+    warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+    Ok(warnings)
+}
+
 /// Creates an object. Retries if an object that it refers to changes meanwhile.
 async fn insert(
     state: &ApiState,
@@ -154,25 +196,17 @@ async fn insert(
     let dry_run = options.dry_run()?;
     let mut subject = Subject::new(&target.kind.info, "");
     for round in 0..MAX_ATTEMPTS {
+        // Each attempt starts from the request again, because the steps below change the object.
         let Incoming { mut object, mut warnings } = wanted()?;
         let generated = new_metadata(state, target, &mut object)?;
         let name = stored::meta(&object, "name").to_owned();
         let info = &target.kind.info;
         subject = Subject::new(info, &name);
-        creator::record(info, &parts.extensions, &mut object);
-        trust::record(info, &parts.extensions, &mut object, None);
-        admission::apply_defaults(info, &mut object, None);
-        validate(target, &name, &object, None)?;
-        grants::check(&parts.extensions, target, &object, None)?;
-        flow_steps::check(&parts.extensions, info, &object, None)?;
-        restore_scope::record(&parts.extensions, target, &mut object)?;
-        Box::pin(shared_inputs::record(&state.objects, &parts.extensions, info, &mut object)).await?;
-        manager
-            .record(&Value::Null, &Value::Null, &mut object)
-            .map_err(|message| ApiError::Conflict { subject: subject.clone(), message })?;
+        prepare_new(state, target, parts, manager, &name, &mut object).await?;
         let key = info.key(target.namespace_text(), &name);
         let mut txn = Txn { compares: vec![Compare::Absent { key: key.clone() }], ops: Vec::new(), ..Txn::default() };
-        // The cache may be stale, and only a transaction finds that out. A retry or a dry run reads the namespace.
+        // The cached namespace may be stale, and only a failed transaction reveals that. A retry or a dry run therefore
+        // reads the namespace from the store.
         let uses_cache = round == 0 && !dry_run;
         let namespace = CachedNamespace {
             active_at: if uses_cache { state.namespaces.active_revision(target.namespace_text()) } else { None },
@@ -188,13 +222,11 @@ async fn insert(
         }
         let waiting = if admission::is::<Storage>(info) { "Storage" } else { "operation" };
         warnings.extend(missing.iter().map(|missing| format!("{missing}; the {waiting} waits for it")));
-        let checked = admission::rules::check(&state.objects, info, &object, None).await;
-        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
-        let checked = (state.check_runtimes)(&state.objects, info, &object, None).await;
-        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+        warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, None).await?);
         txn.compares.extend(compares);
         let grant = Box::pin(identities::admit(state, &parts.extensions, info, (&object, None), &mut warnings)).await?;
         let revision = if dry_run {
+            // A dry run has no transaction that would find the name taken, so it looks the name up.
             if stored::get(&state.objects, target.kind, &key, Consistency::Linearizable).await?.is_some() {
                 return Err(ApiError::AlreadyExists(subject));
             }
@@ -217,6 +249,7 @@ async fn insert(
             stored::stamp(target.kind, &mut object, revision);
         }
         if admission::is::<fluvial_kinds::kinds::User>(info) {
+            // Role bindings may already name this user, and they now apply to the new one.
             warnings.extend(Box::pin(super::left_bindings::warnings(&state.objects, &parts.extensions, &name)).await);
         }
         let mut response = answer(state, target, headers, options, StatusCode::CREATED, &object)?;
@@ -415,7 +448,7 @@ struct Computed {
     txn: Option<Txn>,
 }
 
-/// Read-modify-write, retried on conflict.
+/// Updates an object to what `wanted` makes of the stored one. Retries if another write comes between.
 async fn change(
     state: &ApiState,
     target: &Target,
@@ -453,10 +486,7 @@ async fn change(
         };
         let admitted = admission::admit(&state.objects, target.kind, &mut object, Some(&held.object), origin).await;
         let admitted = admitted.map_err(|error| refused(subject.clone(), error))?;
-        let checked = admission::rules::check(&state.objects, info, &object, Some(&held.object)).await;
-        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
-        let checked = (state.check_runtimes)(&state.objects, info, &object, Some(&held.object)).await;
-        warnings.extend(checked.map_err(|error| refused(subject.clone(), error))?);
+        warnings.extend(check_rules_and_runtimes(state, target, &subject, &object, Some(&held.object)).await?);
         warnings.extend(Box::pin(super::last_caches::check_edit(state, info, &held.object, &object)).await?);
         if !is_administrator {
             warnings.extend(state.namespaces.grant_warnings(info, &object, Some(&held.object)));
@@ -466,6 +496,7 @@ async fn change(
         let txn = if dry_run || stored::same(&object, &held.object) {
             None
         } else if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
+            // The update removes the last finalizer, which completes the pending deletion.
             let mut txn = Txn::delete(key.clone(), held.revision);
             txn.ops.extend(admission::deletion_side_effect(&state.objects, info, &object, state.clock.now()).await?);
             Some(txn)
@@ -480,8 +511,10 @@ async fn change(
         Ok(Computed { object, warnings, revision: held.revision, txn })
     };
     for round in 0..MAX_ATTEMPTS {
-        let of_here = if round == 0 { computed(Consistency::Stale).await.ok() } else { None };
-        let Computed { mut object, warnings, revision, txn } = match of_here {
+        // The local replica may be stale, and only a transaction would reveal that. A refusal, or an update that writes
+        // nothing, is therefore computed again from a linearizable read.
+        let from_replica = if round == 0 { computed(Consistency::Stale).await.ok() } else { None };
+        let Computed { mut object, warnings, revision, txn } = match from_replica {
             Some(computed) if computed.txn.is_some() => computed,
             _ => computed(Consistency::Linearizable).await?,
         };

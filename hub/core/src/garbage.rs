@@ -82,6 +82,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
     let mut dependents = Vec::new();
     let mut orphaning = Vec::new();
     let mut terminating = Vec::new();
+    // One pass over the store finds the candidates. Nothing is changed until the pass is complete.
     for kind in KINDS {
         visit(objects, kind, may_be_garbage, |found| {
             let deleting = found.meta.deletion_timestamp.is_some();
@@ -118,6 +119,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         if meta.owner_references.iter().any(|owner| uids.contains(&owner.uid)) {
             continue;
         }
+        // The pass may have missed an owner that was just created, so each owner is looked up again first.
         let outcome = delete_if_ownerless(objects, now, dependent).await;
         collected.dependents +=
             usize::from(skip_failure(outcome, &dependent.kind.info.key(&meta.namespace, &meta.name))?);
@@ -126,6 +128,7 @@ pub async fn collect_garbage(objects: &Objects, clock: &dyn Clock) -> Result<Col
         let outcome = empty_namespace(objects, now, &namespace, usize::MAX).await;
         collected.namespaces += usize::from(skip_failure(outcome, &Namespace::INFO.key("", &namespace))?);
     }
+    // These objects expire by age, so they use the time that is protected against jumps of the clock.
     delete_old(objects, clock.for_deletions(), |token: UserToken| token.spec.expires_at).await?;
     delete_old(objects, clock.for_deletions(), last_occurred).await?;
     crate::usage::collect_garbage(objects).await?;
@@ -333,6 +336,7 @@ pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max:
                 Err(error) => skip_failure(Err(error), &key)?,
             }
         }
+        // A migration or restore that is left may still have a partial copy to remove.
         is_cleaning_up |=
             left > left_before && [DataMigrate::INFO.kind, DataRestore::INFO.kind].contains(&kind.info.kind);
     }

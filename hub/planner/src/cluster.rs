@@ -194,6 +194,7 @@ pub(super) async fn reconcile(
     if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !has_left) {
         return Ok(());
     }
+    // The Cluster stays until the owners of its other finalizers have removed them.
     let others: Vec<&String> = cluster.metadata.finalizers.iter().filter(|f| *f != CLUSTER_FINALIZER).collect();
     if !others.is_empty() {
         return Ok(());
@@ -209,11 +210,13 @@ pub(super) async fn reconcile(
     }
     let identity = Identity::Cluster { name: name.to_owned() };
     if has_work && waited >= LEAVE_TIMEOUT {
+        // The agent is out of time. Revoke its certificate before its remaining work is unassigned.
         let mut change = Change::default();
         change.require_revision(key.clone(), Some(revision));
         revoke(context, &mut change, &identity, |before| Revocation { before }.to_bytes()).await?;
         change.commit(context).await?;
     }
+    // There may be more assignments than fit into one transaction.
     for batch in left.chunks(UNASSIGN_BATCH) {
         let mut change = Change::default();
         for id in batch {
@@ -221,6 +224,7 @@ pub(super) async fn reconcile(
         }
         change.commit(context).await?;
     }
+    // Deregistering the cluster's objects cannot be undone, so a deposed leader must not do it.
     context.still_leading().await.map_err(|source| ObjectError::Store { key: key.clone(), source })?;
     let registrar = Registrar { objects: &context.objects, clock: &context.clock, cluster: name };
     if let Err(error) = registrar.retain(&BTreeSet::new(), &BTreeSet::new()).await {
@@ -228,6 +232,7 @@ pub(super) async fn reconcile(
         warn!(cluster = name, %error, "cannot deregister the cluster's objects");
         return Ok(());
     }
+    // The Cluster is deleted last, so that an interrupted removal is taken up again.
     let mut change = Change::default();
     change.delete(key, revision);
     change.record(context, &AuditAction::of_fleet("delete", Cluster::INFO.plural, name));

@@ -212,6 +212,7 @@ impl InformerCache {
         found
     }
 
+    /// Caches a key that was written, and queues the objects whose plans depend on it.
     fn put(&mut self, objects: &Objects, kv: &KeyValue) {
         let key = kv.key.as_str();
         self.update_grants(key, Some(&kv.value));
@@ -222,13 +223,22 @@ impl InformerCache {
         } else if let Some((cluster, id)) = split_report_key(key) {
             if let Some(value) = json(kv, StoredReport::from_json) {
                 self.enqueue_work_owner(id);
+                // The dataset controller's reports have a compact index of their own, because there may be millions.
                 if work::owner(id).is_some() {
                     self.dataset_work.report(cluster, id, value);
                 } else {
                     self.reports.insert((cluster.to_owned(), id.to_owned()), value);
                 }
             }
-        } else if let Some(name) = DatasetName::of_key(key) {
+        } else {
+            self.put_object(objects, kv);
+        }
+    }
+
+    /// Caches a dataset, an operation, or another object that says where and how data is kept.
+    fn put_object(&mut self, objects: &Objects, kv: &KeyValue) {
+        let key = kv.key.as_str();
+        if let Some(name) = DatasetName::of_key(key) {
             if let Some(at) = read::<Dataset>(objects, kv) {
                 self.put_dataset(name, &at.value);
             }
@@ -273,7 +283,15 @@ impl InformerCache {
             if let Some(at) = read::<CopyRule>(objects, kv) {
                 self.put_rule(named(&at.value), at);
             }
-        } else if key.starts_with(&Cluster::INFO.prefix()) {
+        } else {
+            self.put_fleet_object(objects, kv);
+        }
+    }
+
+    /// Caches a value that describes the fleet: its clusters, Storages, links, grants, limits and identity.
+    fn put_fleet_object(&mut self, objects: &Objects, kv: &KeyValue) {
+        let key = kv.key.as_str();
+        if key.starts_with(&Cluster::INFO.prefix()) {
             if let Some(at) = read::<Cluster>(objects, kv) {
                 self.put_cluster(at);
             }
@@ -282,6 +300,7 @@ impl InformerCache {
                 self.put_storage(at);
             }
         } else if let Some(name) = key.strip_prefix(&IdentityGrant::INFO.prefix()) {
+            // Remove the old grant first, so that it does not stay in force if the new one cannot be decoded.
             self.grants.remove(name);
             self.grants.extend(read(objects, kv).map(|at| (name.to_owned(), at.value)));
             self.refresh_loans();
@@ -388,6 +407,7 @@ impl InformerCache {
         }
     }
 
+    /// Forgets a key that was deleted, and queues the objects whose plans depended on it.
     fn remove(&mut self, key: &str) {
         self.update_grants(key, None);
         if let Some((cluster, id)) = split_assignment_key(key) {
@@ -418,6 +438,7 @@ impl InformerCache {
         } else if let Some((operation, _)) = self.operations.parse_key(key) {
             if let Some(deleted) = self.operations.remove(&operation) {
                 self.enqueue_operation(&operation, &deleted);
+                // The operation's assignments may outlive it, and can then be found only by its uid.
                 self.work_queue.orphans.insert(deleted.object.meta().uid.clone());
             }
         } else if let Some(runtime) = Runtimes::parse_key(key) {
@@ -443,7 +464,14 @@ impl InformerCache {
             if let Some(dataset) = self.locations.remove(key) {
                 self.work_queue.dataset(dataset);
             }
-        } else if let Some(name) = key.strip_prefix(&Cluster::INFO.prefix()) {
+        } else {
+            self.remove_fleet_object(key);
+        }
+    }
+
+    /// Forgets a value that [`Self::put_fleet_object`] has cached.
+    fn remove_fleet_object(&mut self, key: &str) {
+        if let Some(name) = key.strip_prefix(&Cluster::INFO.prefix()) {
             self.clusters.remove(name);
             self.cluster_revisions.remove(name);
             self.enqueue_for_cluster(name);

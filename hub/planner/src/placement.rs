@@ -22,6 +22,7 @@ const REASONS: usize = 256;
 /// How many of a Placement's datasets are read to find out which cloud identities the Placement needs.
 const SAMPLE: usize = 32;
 
+/// Chooses the clusters of a Placement, and updates its status. The dataset controller assigns the caches.
 pub(super) async fn reconcile(
     context: &PlannerContext,
     informer: &mut InformerCache,
@@ -37,6 +38,8 @@ pub(super) async fn reconcile(
     let failover = placement.failover_after().map(|after| Failover { after, now: context.clock.now() });
     let mut refused = without_identity(context, informer, &placement).await?;
     let (scope, named) = (informer.boundary(&placement.metadata).scope, &placement.spec.clusters.names);
+    // A cluster is allowed if it is granted to the namespace. In a namespace without any grants, a Placement that is
+    // exempt from them may also use the clusters that it names.
     let is_granted = |name: &String| scope.may_place(name, false) || scope.may_place(name, named.contains(name));
     let granted = || informer.clusters.values().filter(|cluster| is_granted(&cluster.metadata.name));
     refused.retain(|name, _| is_granted(name));
@@ -84,6 +87,7 @@ pub(super) async fn reconcile(
         decision = Decision { clusters, requeue_at, ..Decision::default() };
     }
     if informer.decisions.get(key).is_none_or(|old| old.clusters != decision.clusters) {
+        // The dataset controller reads the decision from the informer, so no watch event would queue the datasets.
         informer.work_queue.datasets(chosen.names());
     }
     Box::pin(placement_health::update(context, informer, key, (&placement, &decision), &mut status)).await?;

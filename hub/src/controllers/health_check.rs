@@ -161,6 +161,7 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     let (began, clusters) = (state.issuer.clock.now(), relevant_clusters(state, storage).await?);
     let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
     let cluster = match availability::choose_checker(storage, &clusters) {
+        // The Storage has no copies and no outage, and its own agent is available, so there is nothing to find out.
         HealthChecker::Agent(cluster) if is_empty && cluster == storage.spec.cluster => return Ok(()),
         HealthChecker::Agent(cluster) => cluster,
         HealthChecker::Unable => return record_outage(state, storage, None).await,
@@ -172,6 +173,7 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     if is_idle(state, storage, check).await? {
         return Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await;
     }
+    // After a change or during an outage, take the larger batch, so that all copies are checked sooner.
     let batch =
         if check.found_change || storage.outage().is_some() { FOLDER_PACE.copies } else { pace(storage).copies };
     let rows = next_copies(state, storage, check, batch).await?;
@@ -184,6 +186,7 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     let found: Vec<CheckedCopy> = match look_for(state, cluster, storage, &copies).await? {
         Ok(found) => found,
         Err(AgentRequestError::Problem { problem, .. }) => {
+            // A single failure is not yet an outage. Check again at the next tick.
             let Some(since) = check.failing_since else {
                 (check.failing_since, check.next) = (Some(began), None);
                 return Ok(());
@@ -204,10 +207,12 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     if check.files.len() > MAX_FILES {
         check.files.clear();
     }
+    // A changed copy is always recorded. Of the unchanged ones, only a few get a new time, since each costs a write.
     let mut dates = 0..MAX_DATES;
     for (row, CheckedCopy { path, file }) in rows.iter().zip(found) {
         let is_there = file.is_some();
-        let has_changed = is_there == (row.state == Reason::Missing.as_str());
+        let was_missing = row.state == Reason::Missing.as_str();
+        let has_changed = is_there == was_missing;
         if has_changed || (is_there && availability::is_stale(row.seen_at, began) && dates.next().is_some()) {
             let record = |dataset: &mut Dataset| {
                 availability::record_health_check(dataset, &storage.metadata.name, &row.uri, is_there, began)

@@ -154,6 +154,35 @@ async fn follow(state: &ViewsState, root: Root, path: RelativePath) -> Result<(R
     Ok((path, item))
 }
 
+/// Turns the candidates into suppliers, in the order in which a download tries them.
+fn ordered_suppliers(
+    candidates: Vec<Candidate>,
+    dataset: &Dataset,
+    root: Root,
+    caller: &Caller,
+    digest: Option<Digest>,
+    source_count: usize,
+) -> Vec<Supplier> {
+    let mut suppliers: Vec<Supplier> = Vec::new();
+    let mut clusters = BTreeSet::new();
+    for Candidate { cluster, source, is_lent, .. } in candidates {
+        // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
+        // supplier, so that the client is told why the read is refused.
+        if !is_lent && !suppliers.is_empty() {
+            break;
+        }
+        let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
+        // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
+        version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
+        let has_fallbacks = source_count > 1 && clusters.insert(cluster.clone());
+        let (request, health) = Default::default();
+        suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
+    }
+    // Try each cluster once before any cluster is tried again: an agent that is down fails for all of its sources.
+    suppliers.sort_by_key(|supplier| !supplier.has_fallbacks);
+    suppliers
+}
+
 /// Streams a range from the agents that can read it.
 async fn body(
     state: &ViewsState,
@@ -164,12 +193,14 @@ async fn body(
     range: Range<u64>,
     (caller, preferred): (&Caller, &str),
 ) -> Result<Body, ApiError> {
+    // The digest covers the whole file, so a part of the file cannot be checked against it.
     let digest = if range == (0..file.size) { file.digest } else { None };
     let client = Client { cluster: preferred, ..Client::default() };
     let sources = sources(&state.objects, dataset, root).await?;
     if sources.is_empty() {
         return Err(ApiError::VersionGone { message: reads::no_copy_left(dataset, &root.to_string()) });
     }
+    // `others` are the sources that have not recently delivered this file with a wrong digest.
     let others = file.digest.map_or_else(|| sources.clone(), |digest| state.wrong_files.others(digest, &sources));
     let error = FileError::Changed(names(sources.iter().filter(|source| !others.contains(source))));
     let mismatch = ApiError::SourceChanged { message: format!("file \"{}\": {error}", path.as_str()) };
@@ -178,27 +209,13 @@ async fn body(
     }
     let permit = Permit::of(&state.objects, dataset).await?;
     let mut candidates = candidates(&state.objects, dataset, &permit, root, client).await?;
+    // Avoid the damaged sources only if some agent can read one of the others.
     let has_others = others.len() < sources.len() && candidates.iter().any(|it| others.contains(&it.source));
     if has_others {
         candidates.retain(|candidate| others.contains(&candidate.source));
     }
     let sources = if has_others { others } else { sources };
-    let (mut suppliers, mut clusters) = (Vec::new(), BTreeSet::new());
-    for Candidate { cluster, source, is_lent, .. } in candidates {
-        // Clusters that lack the cloud identity for the source come last. Keep one of them only if there is no other
-        // supplier, so that the client is told why the read is refused.
-        if !is_lent && !suppliers.is_empty() {
-            break;
-        }
-        let mut version = DatasetVersion::new(dataset, root, &source).read_by(dataset, caller.user_info());
-        // Check the digest instead of the mtime, unless the path may name a different file on that cluster's machine.
-        version.check_mtime &= digest.is_none() || !source.reached_by(&cluster);
-        let has_fallbacks = sources.len() > 1 && clusters.insert(cluster.clone());
-        let (request, health) = Default::default();
-        suppliers.push(Supplier { cluster, source, version, has_fallbacks, request, health });
-    }
-    // Try each cluster once before any cluster is tried again: an agent that is down fails for all of its sources.
-    suppliers.sort_by_key(|supplier| !supplier.has_fallbacks);
+    let suppliers = ordered_suppliers(candidates, dataset, root, caller, digest, sources.len());
     let mut reading = Box::new(Reading {
         permit,
         state: state.clone(),

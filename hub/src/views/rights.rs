@@ -139,88 +139,42 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
 
 /// The permissions for the endpoints of objects in a namespace.
 fn namespaced_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
-    match (method, segments) {
-        (
-            &Method::GET | &Method::HEAD,
-            [
-                "apis",
-                DATA_GROUP,
-                _,
-                "namespaces",
-                namespace,
-                "datasets",
-                name,
-                subresource @ ("tree" | "diff" | "file"),
-            ],
-        ) => Some((
-            Verb::Get,
-            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource, namespace, name },
-        )),
-        (
-            &Method::GET | &Method::HEAD,
-            ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "dataprocesses", name, subresource @ "log"],
-        ) => Some((Verb::Get, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
-        (
-            &Method::DELETE | &Method::POST,
-            ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "copies"],
-        ) => Some((Verb::Delete, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name })),
-        (
-            _,
-            [
-                "apis",
-                DATA_GROUP,
-                _,
-                "namespaces",
-                namespace,
-                resource @ "datasets",
-                name,
-                "versions" | "lineage" | "tags" | "rollback",
-            ],
-        ) => {
-            let verb = if method.is_safe() { Verb::Get } else { Verb::Update };
-            Some((verb, ActionTarget::Resource { group: DATA_GROUP, resource, subresource: "", namespace, name }))
+    let ["apis", group, _, "namespaces", namespace, ..] = *segments else { return None };
+    let in_namespace = &segments[5..];
+    let on =
+        |group, resource, subresource, name| ActionTarget::Resource { group, resource, subresource, namespace, name };
+    let get_or_update = if method.is_safe() { Verb::Get } else { Verb::Update };
+    match (method, group, in_namespace) {
+        (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, subresource @ ("tree" | "diff" | "file")]) => {
+            Some((Verb::Get, on(DATA_GROUP, "datasets", subresource, name)))
         }
-        (
-            _,
-            ["apis", DATA_GROUP, _, "namespaces", namespace, resource @ "datasets", name, subresource @ "source", _],
-        ) => {
-            let verb = if method.is_safe() { Verb::Get } else { Verb::Update };
-            Some((verb, ActionTarget::Resource { group: DATA_GROUP, resource, subresource, namespace, name }))
+        (&Method::GET | &Method::HEAD, DATA_GROUP, &["dataprocesses", name, "log"]) => {
+            Some((Verb::Get, on(DATA_GROUP, "dataprocesses", "log", name)))
+        }
+        (&Method::DELETE | &Method::POST, DATA_GROUP, &["datasets", name, "copies"]) => {
+            Some((Verb::Delete, on(DATA_GROUP, "datasets", "copies", name)))
+        }
+        (_, DATA_GROUP, &["datasets", name, "versions" | "lineage" | "tags" | "rollback"]) => {
+            Some((get_or_update, on(DATA_GROUP, "datasets", "", name)))
+        }
+        (_, DATA_GROUP, &["datasets", name, "source", _]) => {
+            Some((get_or_update, on(DATA_GROUP, "datasets", "source", name)))
         }
         // A report names files, so it needs the permission to list them. An operation's report may be about any dataset
         // in its namespace, so it needs that permission for all of them.
-        (
-            &Method::GET | &Method::HEAD,
-            ["apis", DATA_GROUP | FLUVIAL_GROUP, _, "namespaces", namespace, resource, name, "report"],
-        ) => {
-            let name = if *resource == "datasets" { name } else { "" };
-            let on = ActionTarget::Resource {
-                group: DATA_GROUP,
-                resource: "datasets",
-                subresource: "tree",
-                namespace,
-                name,
-            };
-            Some((Verb::Get, on))
+        (&Method::GET | &Method::HEAD, DATA_GROUP | FLUVIAL_GROUP, &[resource, name, "report"]) => {
+            let dataset = if resource == "datasets" { name } else { "" };
+            Some((Verb::Get, on(DATA_GROUP, "datasets", "tree", dataset)))
         }
-        (
-            &Method::GET | &Method::HEAD,
-            ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "clusters"],
-        )
-        | (&Method::POST, ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "access"]) => Some((
-            Verb::Get,
-            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "file", namespace, name },
-        )),
-        // The answer names the namespace's datasets. Each object that the route writes is authorized by itself.
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, "locations"]) => Some((
-            Verb::List,
-            ActionTarget::Resource { group: DATA_GROUP, resource: "datasets", subresource: "", namespace, name: "" },
-        )),
-        (&Method::POST, ["apis", FLUVIAL_GROUP, _, "namespaces", namespace, resource @ "copyrules", _, "plan"]) => {
-            Some((
-                Verb::Create,
-                ActionTarget::Resource { group: FLUVIAL_GROUP, resource, subresource: "", namespace, name: "" },
-            ))
+        // Both routes prepare the reading of files, so they need the same permission as a download.
+        (&Method::GET | &Method::HEAD, DATA_GROUP, &["datasets", name, "clusters"])
+        | (&Method::POST, DATA_GROUP, &["datasets", name, "access"]) => {
+            Some((Verb::Get, on(DATA_GROUP, "datasets", "file", name)))
+        }
+        // The answer names the namespace's datasets. Each object that the route writes is authorized separately.
+        (&Method::POST, FLUVIAL_GROUP, &["locations"]) => Some((Verb::List, on(DATA_GROUP, "datasets", "", ""))),
+        (&Method::POST, FLUVIAL_GROUP, &["copyrules", _, "plan"]) => {
+            Some((Verb::Create, on(FLUVIAL_GROUP, "copyrules", "", "")))
         }
         _ => None,
     }

@@ -105,6 +105,8 @@ pub(super) async fn plan(
     let choice = &rule.spec.datasets;
     let mut plan = RulePlan { datasets: selected.len() as u64, spec: rule.spec.clone(), ..RulePlan::default() };
     let given: Vec<String> = selected.iter().map(|dataset| dataset.metadata.name.clone()).collect();
+    // Find the stored datasets that the rule selects. A few names are read one by one; otherwise the namespace is
+    // listed.
     if choice.selector.is_some() || choice.names.len() > MAX_ITEMS {
         visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Linearizable, |page| {
             let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));
@@ -124,6 +126,7 @@ pub(super) async fn plan(
         }
         plan.datasets = selected.len() as u64;
     }
+    // The rules that already protect these datasets may determine the paths of the copies.
     let mut others = Vec::new();
     for name in rule_names(&selected) {
         others.extend(objects.get::<CopyRule>(namespace, &name, Consistency::Stale).await?.map(|it| it.object));
@@ -135,6 +138,7 @@ pub(super) async fn plan(
     let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|it| it.object));
     let (clusters, now) = (by_name(clusters(objects, true).await?), state.issuer.clock.now());
 
+    // Each planned copy takes room in its Storage, which the following datasets then cannot use.
     let used = storages.iter().map(|(name, it)| (name.clone(), it.allocated_bytes()));
     let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
@@ -162,6 +166,7 @@ pub(super) async fn plan(
         plan.items.push(item);
     }
     let copies = || plan.items.iter().flat_map(|item| &item.copies);
+    // A total cost is unknown as soon as the cost of one copy is.
     let total = |of: fn(&PlannedCopy) -> Option<f64>| copies().try_fold(0.0, |sum, copy| Some(sum + of(copy)?));
     let totals = (copies().map(|copy| copy.bytes).sum(), total(|copy| copy.cost), total(|copy| copy.cost_per_month));
     (plan.bytes, plan.cost, plan.cost_per_month) = totals;

@@ -57,6 +57,7 @@ async fn permit<O: HubOperation>(
 ) -> Result<(), AdmissionError> {
     let (operation, old) = (O::from_value(operation)?, old.map(O::from_value).transpose()?);
     let mut targets = operation.writes_to().map_err(|why| forbidden(why.to_owned()))?;
+    // Only new targets are checked, so that an operation can still be changed after it has lost access to its target.
     let known = old.as_ref().and_then(|old| old.writes_to().ok()).unwrap_or_default();
     targets.retain(|target| !known.contains(target));
     if targets.is_empty() {
@@ -95,7 +96,8 @@ async fn permit<O: HubOperation>(
         let is_permitted = match found {
             None => false,
             Some((owner, metadata)) if owner == cluster || is_shared_with(&metadata, cluster) => true,
-            // `open` does not count: nobody chose it for this cluster, which can name any namespace.
+            // The grant `open` does not count here. Nobody chose it for this cluster, and a cluster can name any
+            // namespace.
             Some(_) => load_all(objects, Consistency::Stale).await?.without(OPEN).missing(namespace, &needs).is_empty(),
         };
         if !is_permitted {

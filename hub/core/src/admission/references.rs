@@ -88,44 +88,10 @@ pub(super) async fn require_all(
         return check_migrate(objects, &DataMigrate::from_value(object)?).await;
     }
     if is::<DataBackup>(info) {
-        let backup = DataBackup::from_value(object)?;
-        let (mut admitted, mut errors, spec) = (Admitted::default(), FieldErrors::default(), Path::root("spec"));
-        let namespace = &backup.metadata.namespace;
-        let (dataset, repository) = (&backup.spec.dataset, &backup.spec.repository);
-        require::<Dataset>(objects, namespace, dataset, &spec.key("dataset"), &mut errors, &mut admitted).await?;
-        // As in Fluid, a problem with a Fluid backup path is reported in the operation's final status.
-        if !repository.is_empty() {
-            let at = spec.key("repository");
-            require::<BackupRepository>(
-                objects,
-                grantee(&backup.metadata),
-                repository,
-                &at,
-                &mut errors,
-                &mut admitted,
-            )
-            .await?;
-        }
-        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
+        return check_backup(objects, &DataBackup::from_value(object)?).await;
     }
     if is::<DataRestore>(info) {
-        let restore = DataRestore::from_value(object)?;
-        let (mut admitted, mut errors, spec) = (Admitted::default(), FieldErrors::default(), Path::root("spec"));
-        let (repository, storage) = (&restore.spec.repository, &restore.spec.storage);
-        let namespace = grantee(&restore.metadata);
-        require::<BackupRepository>(
-            objects,
-            namespace,
-            repository,
-            &spec.key("repository"),
-            &mut errors,
-            &mut admitted,
-        )
-        .await?;
-        if !storage.is_empty() {
-            require::<Storage>(objects, namespace, storage, &spec.key("storage"), &mut errors, &mut admitted).await?;
-        }
-        return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
+        return check_restore(objects, &DataRestore::from_value(object)?).await;
     }
     if is::<DataLoad>(info) {
         return check_load(objects, &DataLoad::from_value(object)?).await;
@@ -139,6 +105,38 @@ pub(super) async fn require_all(
         return if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) };
     }
     Ok(Admitted::default())
+}
+
+async fn check_backup(objects: &Objects, backup: &DataBackup) -> Result<Admitted, AdmissionError> {
+    let mut admitted = Admitted::default();
+    let mut errors = FieldErrors::default();
+    let spec = Path::root("spec");
+    let namespace = &backup.metadata.namespace;
+    let at = spec.key("dataset");
+    require::<Dataset>(objects, namespace, &backup.spec.dataset, &at, &mut errors, &mut admitted).await?;
+    // A backup may have one of Fluid's backup paths instead of a repository. As in Fluid, a problem with that path is
+    // reported in the operation's final status.
+    let repository = &backup.spec.repository;
+    if !repository.is_empty() {
+        let at = spec.key("repository");
+        let namespace = grantee(&backup.metadata);
+        require::<BackupRepository>(objects, namespace, repository, &at, &mut errors, &mut admitted).await?;
+    }
+    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
+}
+
+async fn check_restore(objects: &Objects, restore: &DataRestore) -> Result<Admitted, AdmissionError> {
+    let mut admitted = Admitted::default();
+    let mut errors = FieldErrors::default();
+    let spec = Path::root("spec");
+    let namespace = grantee(&restore.metadata);
+    let at = spec.key("repository");
+    require::<BackupRepository>(objects, namespace, &restore.spec.repository, &at, &mut errors, &mut admitted).await?;
+    let storage = &restore.spec.storage;
+    if !storage.is_empty() {
+        require::<Storage>(objects, namespace, storage, &spec.key("storage"), &mut errors, &mut admitted).await?;
+    }
+    if errors.is_empty() { Ok(admitted) } else { Err(AdmissionError::Invalid(errors)) }
 }
 
 async fn check_load(objects: &Objects, load: &DataLoad) -> Result<Admitted, AdmissionError> {
@@ -162,6 +160,7 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let mut admitted = Admitted::default();
     let mut errors = FieldErrors::default();
     let spec = Path::root("spec");
+    // An import names its dataset in `to`, and every other migration in `from`.
     let end = if migrate.spec.from.external_storage.is_some() { "to" } else { "from" };
     let dataset_at = spec.key(end).key("dataset").key("name");
     let (namespace, name) = migrate.dataset().unwrap_or_default();

@@ -85,12 +85,14 @@ impl ReadCalls {
 
 #[tonic::async_trait]
 impl ReadService for ReadCalls {
+    /// Answers an agent that asks whether an access key may read a dataset, and from where.
     async fn authorize(&self, request: Request<ReadRequest>) -> Result<Response<ReadGrant>, Status> {
         let cluster = sessions::caller(&request)?;
         let ReadRequest { access_key, namespace, dataset: name, root } = request.into_inner();
         let (key, caller) = self.authenticate(&access_key, &cluster)?;
         let valid_ms = u64::try_from(key.expires.duration_since(self.clock.now()).as_millis()).unwrap_or_default();
         let grant = ReadGrant { secret_key: key.secret, valid_ms, ..ReadGrant::default() };
+        // Without a dataset, the agent asks only for the key's secret.
         if name.is_empty() {
             return Ok(Response::new(grant));
         }
@@ -103,6 +105,7 @@ impl ReadService for ReadCalls {
         if reference == Some("") {
             return Err(no_version(Reason::NoSuchVersion.as_str(), about("needs a version after the @")));
         }
+        // A root in the request takes precedence over a version after the `@` in the name.
         let reference = Some(root.as_str()).filter(|root| !root.is_empty()).or(reference);
         let root = resolve(&self.objects, &dataset, reference).await.map_err(|error| match error {
             ApiError::NoSuchVersion { .. } => no_version(Reason::NoSuchVersion.as_str(), error.to_string()),
@@ -113,8 +116,9 @@ impl ReadService for ReadCalls {
         if sources.is_empty() {
             return Err(no_version(Reason::VersionGone.as_str(), reads::no_copy_left(&dataset, &root.to_string())));
         }
-        let asks = sources.iter().any(|source| need_identity(&source.endpoints));
-        let known = if asks {
+        // The agent's Cluster is read only if it matters: for the loans of its cloud identity, or to choose fallbacks.
+        let needs_identity = sources.iter().any(|source| need_identity(&source.endpoints));
+        let known = if needs_identity {
             clusters(&self.objects, true).await.map_err(unavailable)?.into_iter().find(|it| it.metadata.name == cluster)
         } else if sources.len() > 1 {
             self.objects

@@ -158,6 +158,7 @@ impl Session {
         self.outbound.send(Box::new(Ok(message(what)))).await.map_err(|_| End::Left)
     }
 
+    /// Exchanges messages with the agent until the session ends, and returns why it ended.
     async fn run_loop(
         &self,
         mut inbound: Streaming<v1::AgentMessage>,
@@ -173,12 +174,14 @@ impl Session {
         let mut writing = std::pin::pin!(writer.run());
         let mut control = ControlMessages::default();
         let mut denied_changed = self.context.denied_changed.clone();
+        // Queue the whole deny list and the current rates now. The loop below sends only their changes.
         denied_changed.mark_unchanged();
         let mut denied = self.context.denied.current();
         control.deny(&denied.identities, &BTreeMap::new());
         let mut rates = self.context.rates.subscribe();
         control.rates.enqueue(&rates.borrow_and_update(), &self.cluster);
         let mut authorities = self.context.issuer.keys.changed();
+        // An agent whose certificate comes from an earlier CA is asked to renew it.
         if self.authority != Some(authorities.borrow_and_update().issuing.spki_pin()) {
             control.renew_after_ms = Some(self.renewal_wait());
         }
@@ -202,9 +205,11 @@ impl Session {
                 events = watch.next() => queue.enqueue_changed(&events.map_err(|error| store_status(&error))?),
                 change = secrets.recv() => match change {
                     Ok(key) => queue.enqueue_secret_users(key.as_deref()),
+                    // It is unknown which Secrets have changed, so send every assignment that uses one again.
                     Err(broadcast::error::RecvError::Lagged(_)) => queue.enqueue_secret_users(None),
                     Err(broadcast::error::RecvError::Closed) => return Ok(End::Move),
                 },
+                // Build a message only once there is room for it, so that a slow agent does not block the loop.
                 room = self.outbound.reserve(), if control.has_work() || queue.has_work(watch.revision()) => {
                     let Ok(room) = room else { return Ok(End::Left) };
                     if let Some(next) = Box::pin(next_message(&mut control, &mut queue, watch.revision())).await? {

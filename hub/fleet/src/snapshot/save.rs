@@ -140,6 +140,7 @@ impl Saver {
         let mut footer = Footer::default();
         let mut roots = Vec::new();
         let (datasets, secrets) = (Dataset::INFO.prefix(), Secret::INFO.prefix());
+        // Write the objects first, and collect from the datasets the roots of the manifests whose blocks follow.
         let mut page = first;
         loop {
             let after = page.items.last().map(|kv| kv.key.clone());
@@ -173,6 +174,7 @@ impl Saver {
             if !page.more {
                 break;
             }
+            // This replica has already served the first page at `revision`, so the others need no quorum.
             let request = ListRequest { after, revision: Some(revision), ..ListRequest::page(PAGE) };
             page = runtime
                 .block_on(self.objects.store.list(ListRequest { consistency: Consistency::Stale, ..request }))?;

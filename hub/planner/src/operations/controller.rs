@@ -18,6 +18,7 @@ use crate::context::PlannerContext;
 use crate::event::{self, Notice};
 use crate::informer::{InformerCache, NamespacedName, Revisioned};
 
+/// Takes one step of an operation of any kind, and commits the result.
 pub(super) async fn reconcile<O: Handler>(
     context: &PlannerContext,
     informer: &mut InformerCache,
@@ -44,6 +45,8 @@ pub(super) async fn reconcile<O: Handler>(
     if pause::reconcile(context, informer, &current).await? {
         return Ok(());
     }
+    // The kind's handler proposes a plan. Missing objects, grants, old agents, the queue and the budget may each hold
+    // it back. The budget comes last, so that only work that really starts is charged.
     let mut plan = current.value.plan(context, informer).await?;
     if let Some(waiting) = dependency::await_references(&current.value, &plan.operation, context.clock.now()) {
         plan = Plan::new(waiting);
@@ -58,6 +61,7 @@ pub(super) async fn reconcile<O: Handler>(
     let is_first_work = !plan.work.is_empty() && informer.work_of(&current.value.meta().uid).next().is_none();
     let outcome = commit(context, informer, &current, plan).await;
     if outcome.is_err() {
+        // The operation has not started, so give back the slots that `take_slots` reserved.
         informer.operations.starting.remove(&current.value.meta().uid);
     }
     match outcome {

@@ -26,6 +26,7 @@ impl Handler for DataMigrate {
         let assigned = assignments!(informer, &self.metadata.uid, Migrate).next();
         let (namespace, name) = self.dataset().unwrap_or_default();
         let dataset_name = DatasetName::new(namespace, name);
+        // Only a cutover changes the source from which mounts and volumes read.
         let (mounts, volumes) = if self.spec.mode == MigrateMode::Cutover {
             (informer.mounts_of(&dataset_name).map(|at| &at.value).collect(), volume_clusters(informer, &dataset_name))
         } else {
@@ -67,12 +68,14 @@ impl Handler for DataMigrate {
         }
         if let Some((cluster, work)) = &mut next.assignment {
             informer.boundary(&self.metadata).confine_pass(self, inputs.dataset, cluster, work);
+            // A relay reads the sources on the copy's behalf, so it gets the same limits on folders.
             next.serving.iter_mut().for_each(|(_, relay)| relay.sources.clone_from(&work.sources));
         }
         let plan = Plan::new(Self { status: Some(next.status), ..self.clone() })
             .assign(next.assignment, Work::Migrate)
             .assign(next.serving, Work::Serve);
         let mut plan = Plan { change, cost: next.charge, remove_finalizer: next.remove_finalizer, ..plan };
+        // The dataset's status is written in the same transaction as the operation's, so that the two always agree.
         let Some(Stored { object: mut dataset, revision }) = dataset else { return Ok(plan) };
         let before = dataset.status.clone();
         if let Some(status) = next.dataset.or_else(|| external::arrived(&plan.operation, self.phase(), &dataset)) {

@@ -24,6 +24,7 @@ pub(super) async fn reconcile<O: Handler>(
 ) -> Result<bool, ObjectError> {
     let (operation, meta) = (&current.value, current.value.meta());
     let is_ending = operation.phase().is_final() || operation.is_cancelled() || meta.deletion_timestamp.is_some();
+    // An operation that is ending never stays paused, because its agents must be able to stop and clean up.
     let refusal = if is_ending { None } else { granted::pause_reason(informer, operation) };
     let reason = if is_ending || refusal.is_some() {
         refusal.clone()
@@ -34,10 +35,11 @@ pub(super) async fn reconcile<O: Handler>(
     };
     let is_paused = operation.phase() == OperationPhase::Paused;
     let is_withheld = |work: &Work| matches!(work, Work::Paused(paused) if paused.without_secrets);
-    // A paused operation has a problem only if it lacks a grant.
+    // The status of a paused operation has a problem only if a missing grant caused the pause.
     let was_refused = (is_paused && operation.operation_status().is_some_and(|status| status.problem.is_some()))
         || (!operation.phase().is_final() && informer.work_of(&meta.uid).any(|it| is_withheld(it.work)));
     if is_paused == reason.is_some() && refusal.is_none() && !was_refused {
+        // The operation neither pauses nor resumes, so its assignments stay as they are.
         if is_paused {
             let (mut updated, mut change) = (operation.clone(), Change::default());
             updated.update_while_paused(context.clock.now());
@@ -48,6 +50,7 @@ pub(super) async fn reconcile<O: Handler>(
         }
         return Ok(is_paused);
     }
+    // Wrap each assignment to pause it, or unwrap it to resume it.
     let (mut desired, mut ends_pods) = (Vec::new(), false);
     for assignment in informer.work_of(&meta.uid) {
         let mut work = assignment.work.underlying().clone();
@@ -56,6 +59,7 @@ pub(super) async fn reconcile<O: Handler>(
         if reason.is_some() && !matches!(work, Work::Serve(_)) {
             work = Work::Paused(PausedWork { paused: Box::new(work), without_secrets: false });
         } else if is_ending && was_refused {
+            // Work that the grants refuse must not run again, so it goes straight to its cancelled form.
             let Some(cancelled) = residency::cancelled(work) else { continue };
             work = cancelled;
         }
@@ -71,6 +75,7 @@ pub(super) async fn reconcile<O: Handler>(
         None => status.resume(),
     }
     if let Some(why) = refusal {
+        // The grant is still missing, so keep the problem that was recorded earlier.
         status.problem = problem;
         residency::record_refusal(status, &why, context.clock.now());
         updated.update_while_paused(context.clock.now());

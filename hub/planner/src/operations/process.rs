@@ -45,6 +45,7 @@ impl Handler for DataProcess {
         let is_settled = self.phase().is_final() || (is_running && !lacks_shared_mount(informer, self));
         let Named { stored, unshared } = if is_settled { Named::default() } else { datasets(context, self).await? };
         let datasets: BTreeMap<_, _> = stored.iter().map(|(name, it)| (name.clone(), it.object.clone())).collect();
+        // A cluster is chosen only once, by where the main dataset is. Assigned work needs no ranking.
         let dataset = if assigned.is_none() { datasets.get(&self.main_claim().dataset) } else { None };
         let cached = datasets.iter().flat_map(|(name, dataset)| {
             informer.dataset_work.caches(&dataset.metadata).map(|cache| (name.clone(), cache.cluster.to_owned()))
@@ -85,6 +86,7 @@ impl Handler for DataProcess {
             dependency_state: dependencies::dependency_state(informer, OperationKind::DataProcess, self).as_ref(),
             now: context.clock.now(),
         });
+        // The folders that the job may see are fixed when it is first assigned.
         if assigned.is_none()
             && let Some((cluster, work)) = &mut next.assignment
         {
@@ -94,6 +96,7 @@ impl Handler for DataProcess {
         }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Process);
+        // Create the mounts that the step wants, and delete those that it no longer wants.
         let is = |mount: &DatasetMount, wanted: &JobMount| {
             mount.metadata.namespace == wanted.namespace && mount.spec == wanted.spec
         };
@@ -105,6 +108,7 @@ impl Handler for DataProcess {
         for at in mounts.iter().filter(|at| !next.mounts.iter().any(|wanted| is(&at.value, wanted))) {
             plan.change.delete(at.value.key(), at.revision);
         }
+        // A process never changes a dataset that another namespace has shared with it.
         for dataset in next.datasets.iter().filter(|dataset| dataset.metadata.namespace == self.metadata.namespace) {
             if let Some(before) = stored.get(&dataset.metadata.name).filter(|before| before.object != *dataset) {
                 plan.change.put(context, dataset, Some(before.revision))?;

@@ -39,7 +39,8 @@ impl Handler for DataRestore {
             Some(directory) => Some(&directory.cluster),
             None => informer.storages.get(&self.spec.storage).map(|storage| &storage.spec.cluster),
         };
-        // The step that first sets the restore's URI is decided again, with the places near that URI.
+        // The places that might overlap with the target can be loaded only once a step has chosen the target's URI.
+        // That step is then repeated with them.
         let is_new = self.status.as_ref().is_none_or(|status| status.uri.is_empty());
         if is_new && let Some(place) = cluster.and_then(|cluster| Place::new(&next.status.uri, cluster)) {
             let registry = registry::around(context, informer, vec![place]).await?;
@@ -56,11 +57,14 @@ impl Handler for DataRestore {
                 Ok(counted) => (compares, ops) = counted,
             }
         }
+        // Only a restore into a Storage counts against the namespace's quota of stored bytes.
         if self.spec.directory.is_none()
             && let Some((_, work)) = &mut next.assignment
         {
             allowance::update(informer, &mut work.copy, &self.spec.storage, None, &mut next.status.operation);
         }
+        // Record which namespaces have these names now, so that they can be told from earlier or later ones of the same
+        // names.
         if assigned.is_none()
             && let Some((_, work)) = &mut next.assignment
             && let Some(names) = &mut work.namespaces
@@ -71,6 +75,7 @@ impl Handler for DataRestore {
             }
             names.retain(|name| work.incarnations.contains_key(name));
         }
+        // A directory is a path that the user has named, so the agent must stay within the granted folders.
         if self.spec.directory.is_some()
             && let Some((cluster, work)) = &mut next.assignment
             && !work.copy.cancel

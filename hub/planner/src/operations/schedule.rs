@@ -67,6 +67,7 @@ pub(super) async fn reconcile<O: Handler>(
         events: &events,
         now: context.clock.now(),
     });
+    // The step only names the runs to delete, cancel and begin. All of that is committed together with the status.
     let named = |name: &String| own.iter().find(|at| at.value.meta().name == *name);
     for run in next.forget.iter().filter_map(named) {
         change.delete(run.value.key(), run.revision);

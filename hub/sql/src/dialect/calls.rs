@@ -59,6 +59,7 @@ fn native_type(name: &str) -> Option<Type> {
 }
 
 impl Translator<'_> {
+    /// Translates a function call, with its `DISTINCT`, `ORDER BY`, `FILTER` and `OVER` clauses.
     pub(super) fn function(&mut self, call: &Function) -> Result<Typed> {
         let name = split_name(&call.name).1;
         if let Some(value) = self.system_function(&name, &call.args)? {
@@ -87,6 +88,8 @@ impl Translator<'_> {
         };
         let mut arguments = match &list.args[..] {
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new(),
+            // SQLite cannot count rows of several values, as in `count(DISTINCT (a, b))`, so each row becomes one JSON
+            // text.
             [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Tuple(row)))] if name == "count" => {
                 self.found.postgres_spelling = true;
                 vec![Typed::new(format!("json_array({})", joined(&self.expressions(row)?)), Type::Text)]
@@ -98,6 +101,7 @@ impl Translator<'_> {
             ([], [], false) => &[][..],
             ([FunctionArgumentClause::OrderBy(order)], [], false) => order,
             ([], order @ [term], true) => {
+                // SQLite has no `WITHIN GROUP`, so the sorted expression becomes the first argument.
                 arguments.insert(0, self.expression(&term.expr)?);
                 order
             }
@@ -121,9 +125,10 @@ impl Translator<'_> {
         {
             return self.percentiles(&name, &arguments[0], &fractions.elem, &modifiers);
         }
+        let is_plain_call = modifiers.apply("", "") == "()";
         match self.aggregate(&name, &arguments, &modifiers)? {
             Some(value) => Ok(value),
-            None if modifiers.apply("", "") == "()" => self.call(&name, arguments),
+            None if is_plain_call => self.call(&name, arguments),
             None => self.native(&name, arguments, &modifiers),
         }
     }
@@ -186,6 +191,7 @@ impl Translator<'_> {
         let Some((first @ Typed { sql: x, kind, .. }, rest)) = arguments.split_first() else { return Ok(None) };
         let (sql, kind) = match (name, rest) {
             ("sum" | "avg", []) if *kind == Type::Interval && how.distinct.is_empty() => {
+                // The parts of an interval do not convert into each other exactly, so each is summed separately.
                 let parts = ["months", "days", "microseconds"].map(|part| how.apply("sum", &format!("fv_{part}({x})")));
                 let sum = format!("fv_interval({})", parts.join(", "));
                 (
@@ -193,12 +199,14 @@ impl Translator<'_> {
                     *kind,
                 )
             }
+            // Booleans are 0 and 1 in SQLite, so the minimum is their conjunction and the maximum their disjunction.
             ("bool_and" | "every", []) => (how.apply("min", x), Type::Boolean),
             ("bool_or", []) => (how.apply("max", x), Type::Boolean),
             ("array_agg", []) | ("string_agg", [_]) if name == "array_agg" || !how.distinct.is_empty() => {
                 // PostgreSQL finds distinct values by sorting, so sort them here too to give the same order.
                 let sorts = !how.distinct.is_empty() && how.order.is_empty();
                 let order = if sorts { format!(" ORDER BY {} NULLS LAST", first.collated()) } else { String::new() };
+                // Without any rows, PostgreSQL returns NULL where SQLite returns an empty array.
                 let array = format!("nullif({}, '[]')", how.apply("json_group_array", &format!("{x}{order}")));
                 match rest {
                     [separator] => (
@@ -236,6 +244,7 @@ impl Translator<'_> {
             }
             ("stddev" | "stddev_samp" | "stddev_pop" | "variance" | "var_samp" | "var_pop", []) => {
                 let x = self.convert(first.clone(), Type::Numeric(None))?.sql;
+                // The second argument is subtracted from the count: 1 for a sample, and 0 for a population.
                 let variance = how.apply("fv_variance", &format!("{x}, {}", u8::from(!name.ends_with("pop"))));
                 (
                     if name.starts_with("var") { variance } else { format!("sqrt({variance})") },

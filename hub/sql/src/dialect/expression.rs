@@ -240,6 +240,7 @@ impl Translator<'_> {
         })
     }
 
+    /// Translates an expression that has a syntax of its own, such as `CAST`, `EXTRACT` or `TRIM`.
     fn special_form(&mut self, expr: &Expr) -> Result<Typed> {
         const PLAIN: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
         let (name, arguments): (&str, Vec<&Expr>) = match expr {
@@ -258,6 +259,7 @@ impl Translator<'_> {
             }
             Expr::Collate { expr, collation } => {
                 let (value, name) = (self.expression(expr)?, split_name(collation).1);
+                // These collations of PostgreSQL compare bytes, as SQLite does by default.
                 if listed(&name, "c posix default ucs_basic") {
                     return Ok(value);
                 }
@@ -275,6 +277,7 @@ impl Translator<'_> {
                 if kind.element().is_some() {
                     return refuse(&"an array of arrays", "VALUES");
                 }
+                // SQLite has no arrays, so they are represented as JSON.
                 return Ok(Typed::new(format!("json_array({})", joined(&items)), kind.array()));
             }
             Expr::Tuple(items) => {
@@ -283,6 +286,7 @@ impl Translator<'_> {
             Expr::Rollup(_) | Expr::Cube(_) | Expr::GroupingSets(_) => {
                 return refuse(expr, "UNION ALL of each grouping");
             }
+            // The remaining forms are only other spellings of ordinary functions.
             Expr::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
             Expr::Ceil { expr, field } if *field == PLAIN => ("ceil", vec![expr]),
             Expr::Floor { expr, field } if *field == PLAIN => ("floor", vec![expr]),

@@ -42,6 +42,7 @@ fn dated(value: Typed) -> Typed {
 }
 
 impl Translator<'_> {
+    /// Translates a test such as `IS NULL`, `BETWEEN`, `IN` or `LIKE`. Any other expression is refused.
     pub(super) fn predicate(&mut self, expr: &Expr) -> Result<String> {
         let (operand, test) = match expr {
             Expr::IsNull(operand) | Expr::IsUnknown(operand) => (operand, "NULL"),
@@ -50,6 +51,7 @@ impl Translator<'_> {
             Expr::IsNotTrue(operand) => (operand, "NOT TRUE"),
             Expr::IsFalse(operand) => (operand, "FALSE"),
             Expr::IsNotFalse(operand) => (operand, "NOT FALSE"),
+            // SQLite's `IS` and `IS NOT` compare any two values, and treat two NULLs as equal.
             Expr::IsDistinctFrom(left, right) => return self.comparison(left, "IS NOT", right),
             Expr::IsNotDistinctFrom(left, right) => return self.comparison(left, "IS", right),
             Expr::Exists { subquery, negated } => {
@@ -81,6 +83,8 @@ impl Translator<'_> {
             Expr::Like { negated, any, expr: text, pattern, escape_char }
             | Expr::ILike { negated, any, expr: text, pattern, escape_char } => {
                 let ignores_case = matches!(expr, Expr::ILike { .. });
+                // `quantified` takes an operator, so spell LIKE as PostgreSQL's `~~`, with `!` for NOT and `*` for
+                // ILIKE.
                 let all = argument_of_all(pattern);
                 if *any || all.is_some() {
                     let operator =

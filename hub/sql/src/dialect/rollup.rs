@@ -40,8 +40,10 @@ impl Translator<'_> {
             .collect::<Result<Vec<Vec<_>>>>()?;
         let keys = sets.concat();
         if is_rollup {
+            // `ROLLUP (a, b)` stands for the sets `(a, b)`, `(a)` and `()`.
             sets = (0..=sets.len()).rev().map(|count| sets[..count].concat()).collect();
         }
+        // The outer query can sort only by the columns of the union, so any other sort key becomes a hidden column.
         let mut positions = Vec::new();
         for term in order {
             positions.push(output_position(&term.expr, &columns).unwrap_or_else(|| {
@@ -49,6 +51,7 @@ impl Translator<'_> {
                 items.len() - 1
             }));
         }
+        // SQLite has no grouping sets, so each set gets its own `SELECT`, and their rows are concatenated.
         let (mut selects, mut values) = (Vec::new(), Vec::new());
         for set in sets {
             self.scope.grouped =
