@@ -354,11 +354,11 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// When the certificate's lifetime began. That is when it was issued, unless it was dated after a revocation that
-    /// lies in the future.
+    /// When the certificate's lifetime began. This is normally the time of issue. That time can be in the future, if it
+    /// had to follow a revocation by a hub whose clock was ahead; the start of validity is then used instead.
     #[must_use]
     pub fn lifetime_start(&self) -> Timestamp {
-        // The start of validity is backdated by a minute, and has whole seconds.
+        // The start of validity is backdated by a minute and truncated to whole seconds, so add 61 seconds.
         let latest = self.not_before.checked_add(jiff::SignedDuration::from_secs(61));
         latest.map_or(self.issued_at, |latest| latest.min(self.issued_at))
     }

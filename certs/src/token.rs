@@ -35,7 +35,7 @@ pub const MINT_BYTES: usize = ID_BYTES + SECRET_BYTES;
 const PREFIX: &str = "fluvial";
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
-/// `fluvial` + `.` + `t` and 16 digits + `.` + 43 characters + `.` + 64 digits.
+/// The length of a token's text: the prefix `fluvial`, the id, the secret and the pin, with dots between them.
 const TEXT_BYTES: usize = 7 + 1 + 17 + 1 + 43 + 1 + 64;
 
 /// Why a join token could not be parsed. No variant quotes the input, which may be a real token with a typo.

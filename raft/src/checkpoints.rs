@@ -27,10 +27,11 @@ const WAL_HEADER_BYTES: u64 = 32;
 const FRAME_BYTES: u64 = 24 + PAGE_BYTES;
 /// The size of the WAL at which a checkpoint is due, if the volume's size is unknown.
 const DEFAULT_WAL_LIMIT: u64 = 16 << 20;
-/// How long a checkpoint waits for readers: usually for short reads only, and longer once queries are told to end.
+/// How long a checkpoint waits for readers. The short wait lets only brief reads finish. The long wait applies once
+/// queries have been told to end.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 const LONG_WAIT: Duration = Duration::from_millis(500);
-/// A large file is read in this many ranges at once, of at least so many pages.
+/// A large file is split into this many ranges, which are read concurrently. Each has at least `SMALLEST_RANGE` pages.
 const READERS: usize = 8;
 const SMALLEST_RANGE: usize = 16_384;
 const PAGES_PER_READ: usize = 64;
@@ -129,7 +130,8 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Takes over the checkpoints of `db`, and makes the first. `known` describes its main file, if that was just read.
+    /// Takes over the checkpoints of `db`, and makes the first one. `known` has the checksums of the main file's pages,
+    /// if the caller has just computed them.
     pub fn start(db: &Connection, path: &Path, known: Option<PageSums>, space: Space) -> io::Result<Self> {
         let wal_limit = space.volume().map_or(DEFAULT_WAL_LIMIT, |volume| volume.wal_limit());
         db.pragma_update(None, "journal_size_limit", signed(wal_limit)).map_err(io::Error::other)?;
@@ -172,7 +174,7 @@ impl Checkpoints {
         self.due_above = if is_done { self.wal_limit } else { bytes + self.wal_limit };
     }
 
-    /// Returns whether the WAL will be written from its beginning again.
+    /// Makes a checkpoint and saves the checksum. Returns whether SQLite will now reuse the WAL from its beginning.
     fn run(&mut self, db: &Connection, wait: Duration, truncates: bool) -> io::Result<bool> {
         let checkpoint = |sql: &str| -> rusqlite::Result<(bool, i64, i64)> {
             db.busy_timeout(wait)?;

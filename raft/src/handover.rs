@@ -17,13 +17,13 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use crate::context::Inner;
 use crate::read::has_quorum;
 
-/// How often a follower calls its leader, and after how many such intervals without any call a leader hands over.
+/// How often a follower calls its leader. A leader hands over after `SILENT_INTERVALS` such intervals without a call.
 const CALL_INTERVAL: Duration = Duration::from_secs(1);
 const SILENT_INTERVALS: u32 = 8;
 
-/// Calls the leader regularly, and as the leader hands over when no calls arrive. Never returns.
+/// As a follower, calls the leader regularly. As the leader, hands over when no calls arrive. Never returns.
 pub async fn step_down_if_unreachable(inner: Arc<Inner>) {
-    // Intervals are counted instead of measured, so that a pause of this process is no silence.
+    // Count intervals instead of measuring time, so that a pause of this process is not mistaken for silence.
     let mut silent = 0;
     loop {
         tokio::time::sleep(CALL_INTERVAL).await;

@@ -331,7 +331,7 @@ impl LogStore {
         purged == Some(id) || self.read(id.index, id.index + 1, 0).is_ok_and(has_entry)
     }
 
-    /// Answers a question about the sizes of the entries.
+    /// Calls `ask` with the sizes of the log's entries, while holding the log's lock.
     pub fn sizes<T>(&self, ask: impl FnOnce(&Sizes) -> T) -> T {
         ask(&lock(&self.inner.state).sizes)
     }

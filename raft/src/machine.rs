@@ -92,7 +92,7 @@ impl Catalog {
     pub fn reuse(dir: &Path, projection: Projection, space: &Space) -> Result<Option<Self>, MachineError> {
         let Some(generation) = generations(dir)?.into_iter().max() else { return Ok(None) };
         let path = dir.join(file_name(generation));
-        // This injected bug has an effect only if an unchecked catalog is trusted too.
+        // A simulation can inject this bug. It shows only if the catalog is also reused without a check.
         let is_trusted = known_bug!(AppliedApart);
         let sums = if is_trusted { None } else { PageSums::recover(&path) };
         let is_intact = sums.is_some()
@@ -164,7 +164,7 @@ impl Catalog {
         }
     }
 
-    /// Must follow each commit: publishes the catalog's size, and bounds its write-ahead log.
+    /// Publishes the catalog's size, and bounds its write-ahead log. Call this after every commit.
     pub fn after_commit(&mut self) {
         if let Ok(bytes) = vacuum::total_bytes(&self.db) {
             self.space.set_catalog_bytes(bytes);
@@ -531,7 +531,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         if !force && !self.snapshots.has_space(bytes) {
             return None;
         }
-        // The log will be purged up to here, so a catalog that is reused after a kill must not be older.
+        // The log will be purged up to this snapshot. Make a checkpoint first, so that a catalog that is reused after a
+        // kill does not need the purged entries.
         let catalog = Arc::clone(&self.catalog);
         let checkpoint = blocking(move || {
             let catalog = &mut *lock(&catalog);

@@ -65,8 +65,8 @@ pub async fn bound_files(inner: Arc<Inner>, log: LogStore, catalog: Arc<Mutex<Ca
                 return;
             }
         }
-        // Raft postpones a purge while a follower is being sent those entries. A target that kept moving might never be
-        // reached.
+        // Request a purge only once the previous one is done. Raft postpones a purge while it sends those entries to a
+        // follower, so a target that kept moving might never be reached.
         if log.cut_before() >= purging
             && log.cut_before() < covered
             && let Some(index) = log.sizes(|sizes| {

@@ -416,7 +416,7 @@ fn open_files(
     };
     let (machine, shared) = StateMachine::over(catalog, Arc::clone(&snapshots), Arc::clone(&health));
     if snapshots.remove_damaged().map_err(|source| OpenError::Snapshots { dir: dir.to_owned(), source })? {
-        // Force the next snapshot request, which follows the first entry.
+        // Replace the damaged snapshot as soon as Raft asks for one, which it does after the first entry.
         snapshots.force();
     }
     let files = OpenFiles { log, catalog: machine.catalog(), health, _lock: lock };

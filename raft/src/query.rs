@@ -109,9 +109,11 @@ fn rows_sql(since: Since, from: &str, to: &str) -> String {
              WHERE key {from} ?1 AND {to} AND mod_revision <= ?3 ORDER BY key LIMIT ?4"
         );
     }
-    // Few changes: scan the revision index once (the unary plus steers SQLite to it). Many: look up each key's history.
+    // With few changes, scan the index of revisions once; the unary plus makes SQLite choose that index. With many
+    // changes, look up the history of each key.
     let (once, sign) = if since == Since::Little { ("MATERIALIZED", "+") } else { ("NOT MATERIALIZED", "") };
-    // The first change after ?3 replaced a value no newer than ?3, so it holds the value at ?3.
+    // A key's first change after ?3 is the one that replaced a value from ?3 or earlier. Its column `previous`
+    // therefore holds the key's value at ?3.
     format!(
         "WITH changed AS {once} (
            SELECT key, previous, previous_create, previous_mod FROM fv_history

@@ -33,7 +33,7 @@ const AUDIT_SIZES: &str = r#"
 pub struct Retention {
     history: Sizes,
     audit: Sizes,
-    /// While writes are refused: a revision, and when it was the newest.
+    /// While writes are refused, this holds a revision and the time at which it was the newest, to tell how old it is.
     ageing: Option<(u64, Instant)>,
 }
 
@@ -46,7 +46,7 @@ fn measure(db: &Connection, sql: &str, sizes: &mut Sizes) -> rusqlite::Result<()
     Ok(())
 }
 
-/// The bytes above `limit`, and an eighth of the limit more, so that not every write causes a removal.
+/// How many bytes to remove: those above `limit`, plus an eighth of the limit so that the next write needs no removal.
 fn excess(sizes: &Sizes, limit: Option<u64>) -> u64 {
     limit.filter(|limit| sizes.total() > *limit).map_or(0, |limit| sizes.total() - limit + limit / 8)
 }

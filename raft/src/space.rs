@@ -23,7 +23,7 @@ use crate::database::signed;
 
 /// The largest write that may use the margin.
 const SMALL_BYTES: u64 = 16 << 10;
-/// How often a stored byte is on a disk: in the catalog, its snapshot and the next snapshot.
+/// How many copies of each stored byte a disk must hold: in the catalog, its snapshot and the next snapshot.
 const COPIES: i64 = 3;
 /// The weight of a byte that is being written. It passes through both logs, and other hubs accept writes too.
 const IN_FLIGHT_WEIGHT: i64 = 8;
@@ -79,7 +79,8 @@ struct Shared {
     catalog: AtomicU64,
     in_flight: AtomicU64,
     is_held_by_readers: AtomicBool,
-    /// Read during a measurement, and written while the files would mislead one.
+    /// A measurement holds the read lock. The write lock is held while the files on disk would give a misleading
+    /// result.
     measuring: RwLock<()>,
     state: Mutex<State>,
 }
@@ -103,7 +104,7 @@ impl Drop for Writing<'_> {
 /// The room of another hub, with its id, or of this hub.
 type HubRoom = (Option<u64>, Room);
 
-/// Fails if a hub has less room than `needed` says.
+/// Fails if any hub has less room than `needed` returns for it.
 fn require(rooms: &[HubRoom], needed: impl Fn(&Room) -> i64) -> Result<(), NoSpace> {
     let lacking = rooms.iter().find(|(_, room)| room.bytes < needed(room));
     lacking.map_or(Ok(()), |(hub, room)| Err(NoSpace { hub: *hub, free_bytes: room.free_bytes }))
@@ -145,7 +146,7 @@ impl Space {
         self.volume().map(|volume| volume.room())
     }
 
-    /// The rooms of the running hubs. A minority whose disks are full is left out: the others go on without it.
+    /// The room that each running hub has. Hubs with full disks are left out if a majority can continue without them.
     pub(crate) fn rooms(&self) -> Vec<HubRoom> {
         let mut rooms: Vec<HubRoom> = self.room().map(|room| (None, room)).into_iter().collect();
         let mut state = self.state();
@@ -231,7 +232,8 @@ impl Space {
         self.take(own.as_slice(), bytes, if bytes > SMALL_BYTES { 2 } else { 8 })
     }
 
-    /// Counts `bytes` as used until the next measurement, if they leave the margin divided by `divisor`.
+    /// Admits `bytes` if every hub then still has its margin divided by `divisor`. They count as used until the next
+    /// measurement.
     fn take(&self, rooms: &[HubRoom], bytes: u64, divisor: i64) -> Result<(), NoSpace> {
         require(rooms, |room| signed(bytes).saturating_add(room.margin_bytes / divisor))?;
         if let Some((_, Some(volume))) = &mut self.state().measured {

@@ -21,7 +21,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Says that any revision up to this one may have an event.
+    /// Marks which say that any revision up to `revision` may have an event.
     const fn up_to(revision: Revision) -> Self {
         Self { earlier: revision, due: revision }
     }

@@ -35,8 +35,8 @@ const BATCH: usize = 1024;
 /// The size of the read connection pool. More readers would only compete for CPUs, and opening a connection costs more
 /// than most reads.
 const READERS: usize = 16;
-/// The most results that are being read or wait for their callers. On a busy hub the readers outrun the callers, and
-/// each result can be a whole page.
+/// The maximum number of results that are being read or are waiting for their callers. It bounds memory on a busy hub,
+/// where reading is faster than the callers, and each result can be a whole page.
 const PENDING_READS: usize = 2 * READERS;
 
 /// Simulations have fewer events, so they use a smaller ring to make watchers fall behind.

@@ -20,9 +20,8 @@ use super::handler::{Authenticator, Peer, RequestHandler};
 use super::unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
 use crate::identity::Identity;
 
-/// The maximum number of concurrent handshakes. Each costs about 1 ms of CPU, so all finish well before the next
-/// heartbeat. To block other clients, sixteen addresses would each have to stall handshakes up to the per-address
-/// limit.
+/// The maximum number of concurrent handshakes. Each costs about 1 ms of CPU, so they all finish well before a
+/// heartbeat is missed. One address has a lower limit, so an attacker needs sixteen addresses to block other clients.
 const MAX_HANDSHAKES: usize = 256;
 /// How long a client may hold a handshake permit: one round trip on a slow link and a busy machine.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -175,8 +174,8 @@ async fn handshake(
     let stream =
         tokio::time::timeout(PERMIT_TIMEOUT, started.into_stream(authenticator.credentials.server_config())).await;
     let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    // Nothing answers the client's last message of the handshake. A client without `TCP_NODELAY` holds its first request back
-    // until that message is acknowledged, which would take 40 ms.
+    // The server sends nothing after the client's last handshake message, so TCP would delay its acknowledgement by 40
+    // ms. A client without `TCP_NODELAY` would hold back its first request for that long.
     stream.get_ref().0.set_quickack(true)?;
     Ok(Box::new(TlsStream::Server(stream)))
 }

@@ -28,8 +28,8 @@ use crate::tls::ALPN_SPLICE;
 
 /// The timeout for one message, and for the handshake of the new session.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection is closed after this long without a new request, because the side in the middle has room for only so
-/// many. Running requests still finish.
+/// A connection is closed after this long without a new request, because the peer that copies the bytes accepts only a
+/// limited number of splices. Running requests still finish.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {

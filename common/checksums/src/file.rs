@@ -20,7 +20,7 @@ pub struct Checksum {
 }
 
 impl Checksum {
-    /// Reads a file that nobody writes to.
+    /// Computes the checksum of a file. Nothing may write to the file meanwhile.
     ///
     /// # Errors
     /// If the file cannot be read, or with [`io::ErrorKind::TimedOut`] once `deadline` has passed.

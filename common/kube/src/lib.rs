@@ -15,7 +15,7 @@ use tower::timeout::TimeoutLayer;
 /// Request timeout, matching the API server's default. Without it the client waits forever, and silently retries a busy
 /// server for minutes.
 const ANSWER: Duration = Duration::from_secs(60);
-/// Read timeout for dead connections. Watches request a shorter duration and then restart.
+/// A connection that is silent for this long counts as dead. Watches ask to end sooner, and then restart.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A client for the API server of `config`.
@@ -55,8 +55,8 @@ pub fn config(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
 
 /// The settings of a kubeconfig's current context, regardless of the environment.
 ///
-/// This replaces the client library's loader, which always reads `NO_PROXY`. It fails on an empty entry there, and drops
-/// a proxy whose own address is listed.
+/// This replaces the client library's loader, which always reads `NO_PROXY`. That loader fails on an empty entry in the
+/// variable, and drops a proxy whose own address is listed there.
 ///
 /// # Errors
 /// If the context, its cluster or its server is missing, or a URL or certificate is invalid.
@@ -97,7 +97,7 @@ fn proxy_uri(url: &str) -> Result<http::Uri, KubeconfigError> {
     with_scheme(url).parse().map_err(KubeconfigError::ParseProxyUrl)
 }
 
-/// Gives `config` the environment's proxy for its server. A kubeconfig's own proxy stays, whatever the server is.
+/// Sets the proxy that the environment names for the server of `config`, unless the kubeconfig has named a proxy.
 ///
 /// # Errors
 /// If the proxy's URL is invalid.

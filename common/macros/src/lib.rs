@@ -67,7 +67,7 @@ fn box_method(signature: &mut Signature, body: Option<&mut Block>) {
     let statements = &body.stmts;
     body.stmts = parse_quote! {
         ::std::boxed::Box::pin(async move {
-            // An async block cannot state its type, but takes it from the first `return`.
+            // An async block cannot declare its return type, so this `return`, which never runs, tells the compiler.
             if let ::core::option::Option::Some(output) = ::core::option::Option::None::<#output> {
                 return output;
             }

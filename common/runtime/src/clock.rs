@@ -37,9 +37,10 @@ struct Tracker {
 struct State {
     /// The trusted time, since the Unix epoch.
     trusted: i64,
-    /// The least by which the wall clock has been ahead (positive) or behind since it jumped; 0 without a jump.
+    /// The smallest difference between the wall clock and the trusted time since the jump. It is positive if the wall
+    /// clock is ahead, and 0 if there is no jump.
     jump: i64,
-    /// For how long that has been observed.
+    /// How long the jump has lasted while a process was running.
     lasted: i64,
 }
 
@@ -48,7 +49,8 @@ impl State {
         Self { trusted, jump: 0, lasted: 0 }
     }
 
-    /// The state after the process has run for `elapsed` more, and the wall clock shows `wall`.
+    /// Returns the next state, given that the process has run for another `elapsed` and the wall clock now shows
+    /// `wall`.
     fn advance(self, elapsed: Duration, wall: i64, settle: Duration) -> Self {
         let trusted = self.trusted.saturating_add(micros(elapsed));
         let offset = wall.saturating_sub(trusted);
@@ -66,7 +68,7 @@ impl State {
         Self::at(trusted.saturating_add(jump)).advance(Duration::ZERO, wall, settle)
     }
 
-    /// The line is written twice, so that damage shows.
+    /// The text of the state's file. It has the same line twice, so that a reader can detect damage.
     fn encode(self) -> String {
         format!("{} {} {}\n", self.trusted, self.jump, self.lasted).repeat(2)
     }
@@ -147,7 +149,7 @@ pub fn track(directory: &Path) -> impl Future<Output = ()> + Send + use<> {
             if has_changed || saved.is_none_or(|(at, _)| at.elapsed() >= SAVE_INTERVAL) {
                 let target = path.clone();
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || save(&target, state)).await {
-                    // An older state only postpones deletions after the next start.
+                    // The failure is harmless: if the next start reads an older state, it only deletes things later.
                     tracing::debug!(path = %path.display(), %error, "cannot save the time");
                 }
                 saved = Some((Instant::now(), state));

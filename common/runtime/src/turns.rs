@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// A number of places. Clones share them.
+/// A semaphore with a fixed number of places, which tenants take in turn. Clones share the places.
 #[derive(Debug, Clone)]
 pub struct Turns(Arc<Mutex<State>>);
 
@@ -16,7 +16,7 @@ pub struct Turns(Arc<Mutex<State>>);
 struct State {
     free: usize,
     keeps_headroom: bool,
-    /// Numbers the arrivals and the turns.
+    /// A counter that increases with each arrival and each turn, and so puts them in order.
     sequence: u64,
     /// The tenants that hold a place or wait for one.
     tenants: BTreeMap<String, Tenant>,
@@ -40,14 +40,15 @@ pub struct Turn {
 }
 
 impl Turns {
-    /// Places that one tenant may fill while no other waits.
+    /// Creates a semaphore in which one tenant may take all places, as long as no other tenant waits.
     #[must_use]
     pub fn new(places: usize) -> Self {
         Self(Arc::new(Mutex::new(State { free: places, keeps_headroom: false, sequence: 0, tenants: BTreeMap::new() })))
     }
 
-    /// Places of which a tenant gets another only while it holds fewer than are free. One tenant alone gets half of
-    /// them and the next gets half of the rest, so that a newcomer seldom waits for slow work to end.
+    /// Creates a semaphore that keeps places free for newcomers, so that they seldom wait for slow work to end. A
+    /// tenant gets another place only while it holds fewer than are free. The first tenant thus gets half of the
+    /// places, and the next gets half of the rest.
     #[must_use]
     pub fn with_headroom(places: usize) -> Self {
         let turns = Self::new(places);
@@ -97,7 +98,7 @@ impl State {
             next.held += 1;
             next.waiting_since = self.sequence;
             if let Some((_, waiter)) = next.waiters.pop_first() {
-                // A waiter that is just leaving releases the place itself.
+                // If the waiter has just given up, sending fails, and the waiter releases the place itself.
                 let _ = waiter.send(());
             }
         }

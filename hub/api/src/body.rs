@@ -38,7 +38,7 @@ const MAX_CONCURRENT_BODIES: usize = 16;
 /// Maximum large bodies processed concurrently: one, because decoding occupies a shared thread and much memory. A list
 /// of numbers grows 16-fold when parsed and is held three times during decoding: about 75 MB.
 const MAX_CONCURRENT_LARGE_BODIES: usize = 1;
-/// How often a parsed body is held in memory while it is decoded.
+/// How many copies of a parsed body are in memory while it is decoded.
 const COPIES: usize = 3;
 /// How long a large body waits for a permit.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -183,7 +183,7 @@ pub fn parse(bytes: &[u8], notation: BodyFormat, secret: bool) -> Result<Value, 
     Err(ApiError::BadRequest(format!("the body could not be read: {problem}")))
 }
 
-/// The footprint of a YAML text up to its first error, where the parser stops too.
+/// Measures the memory that a YAML text would take once parsed. Like the parser, it stops at the first syntax error.
 fn measure_yaml(bytes: &[u8]) -> Result<Footprint, ApiError> {
     let limit = Footprint { text: MAX_BODY, ..Footprint::UNLIMITED };
     let mut footprint = Footprint::default();

@@ -45,9 +45,9 @@ pub use self::query::{CatalogSource, Failure, Format, Limits, QueryError};
 use self::restricted::{RestrictedConnection, Scope};
 pub use self::row_filter::RowFilter;
 
-/// A result's reservation grows by at least this much, so that few rows take the budget's lock.
+/// The memory reserved for a result grows in steps of at least this size, so that most rows need not lock the budget.
 const RESERVATION_STEP: usize = 16 * 1024;
-/// Clients of every release send statements that rely on SQLite's rules.
+/// The rules for a statement that does not choose any. They are SQLite's, because existing clients rely on those.
 const DEFAULT_RULES: Rules = Rules::Sqlite;
 
 /// An encoded query result.

@@ -149,7 +149,8 @@ pub async fn delete_collection(
     may_delete(target.kind)?;
     let deletion = parse_deletion(options, headers, bytes)?;
     let info = &target.kind.info;
-    // Deletions free memory and space, so they go on when the user's share is full. Only their answer is shortened.
+    // Deleting frees memory and space, so it proceeds even if the user's memory budget is used up. In that case only
+    // the response is shortened.
     let unlimited = ApiState { memory: Account::default(), ..state.clone() };
     let mut pages = read::pages(&unlimited, target, options).await?;
     let mut names = Vec::new();
@@ -164,7 +165,7 @@ pub async fn delete_collection(
         let object =
             match delete_object(&state.objects, state.clock.now(), target.kind, namespace, name, &deletion).await {
                 Ok(DeleteOutcome::Gone(object) | DeleteOutcome::Marked(object)) => object,
-                // Deleted concurrently.
+                // Another request has deleted the object meanwhile.
                 Err(ApiError::NotFound(_)) => continue,
                 Err(error) => return Err(error),
             };

@@ -103,7 +103,8 @@ pub(super) async fn admit(
         _ => Vec::new(),
     };
     for new in all.iter().filter(|it| !before.contains(it)) {
-        // A Storage needs no grant, so the right to write one must not be enough to choose the agent's programs.
+        // This option controls the environment of a program that the agent runs. A Storage needs no grant that could
+        // limit it, so only an administrator may set the option there.
         if new.borrower.namespace.is_empty() && new.options.contains_key(DIGEST_OPTION) && !is_administrator(extensions)
         {
             let message = format!("{}forbidden: {}", subject().described(), new.request().refusal(None));

@@ -21,11 +21,11 @@ use super::state::ApiState;
 /// The maximum number of versions that a message names, because clients limit the size of headers.
 const MAX_NAMED: usize = 10;
 
-/// The versions that only caches have, and that depend on one object.
+/// What a change to one object would do to the versions whose files exist only in caches.
 #[derive(Default)]
 struct Affected {
     lost: Vec<String>,
-    /// Those that stay in their cache.
+    /// The versions that would stay in their caches, and so are not lost.
     kept: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ impl Affected {
         Ok(Self { lost, kept: Vec::new() })
     }
 
-    /// For the datasets of a namespace, or only for the one with this name.
+    /// The versions that are lost by deleting all datasets of a namespace, or only the dataset `name`.
     async fn of_datasets(state: &ApiState, namespace: &str, name: Option<&str>) -> Result<Self, ApiError> {
         let mut lost = Vec::new();
         visit_datasets(state, &Dataset::INFO.key(namespace, name.unwrap_or_default()), |dataset| {
@@ -87,7 +87,7 @@ async fn visit_datasets(
     prefix: &str,
     mut visit: impl FnMut(&Dataset) + Send,
 ) -> Result<(), ApiError> {
-    // Decoding every dataset of a large fleet would take seconds.
+    // Search the JSON text first, because decoding every dataset of a large fleet would take seconds.
     let is_candidate =
         |item: &&KeyValue| std::str::from_utf8(&item.value).is_ok_and(|json| json.contains("onlyCached"));
     let page = |page: Vec<KeyValue>| {
@@ -103,7 +103,7 @@ fn list(names: &[String]) -> String {
     if names.len() > MAX_NAMED { format!("{named} and {} more", names.len() - MAX_NAMED) } else { named }
 }
 
-/// The warnings for a deletion, which must not have begun.
+/// Returns warnings about the versions that a deletion affects. Call this before deleting anything.
 ///
 /// # Errors
 /// If a version would be lost, and the request forbids that.

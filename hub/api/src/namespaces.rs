@@ -84,7 +84,7 @@ impl Namespaces {
         self.with_cache(|known| !known.quotas.contains_key(name)).unwrap_or_default()
     }
 
-    /// Warnings about what a user's write relies on without its namespace being granted it.
+    /// Returns warnings about what a written object needs that is not explicitly granted to its namespace.
     pub(super) fn grant_warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
         self.with_cache(|known| known.grants.warnings(info, object, old)).unwrap_or_default()
     }

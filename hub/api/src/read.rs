@@ -179,7 +179,7 @@ impl<'a> ListAnswer<'a> {
         for item in list[field].as_array().into_iter().flatten() {
             let separator = if self.items.is_empty() { "" } else { "," };
             let text = item.to_string();
-            // A string doubles its capacity when it grows.
+            // Reserve twice the length, because a string doubles its capacity when it grows.
             self.memory.grow(2 * (separator.len() + text.len()))?;
             self.items.extend([separator, &text]);
         }
@@ -206,7 +206,7 @@ impl<'a> ListAnswer<'a> {
         Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
     }
 
-    /// A list of these objects, and the name of its field that has an item for each.
+    /// Renders the objects as a list or table. Also returns the name of the field that holds the items or rows.
     fn render(&self, objects: Vec<Value>, metadata: &Value) -> (Value, &'static str) {
         let info = &self.kind.info;
         match self.shape {
@@ -281,7 +281,7 @@ pub(super) async fn select_by_name(
 ) -> Result<Option<Value>, ApiError> {
     let selection = Selection::read(options, &target.kind.info)?;
     let key = target.kind.info.key(target.namespace_text(), name);
-    // A key sorts before all longer keys that begin with it.
+    // The key is used as a prefix. One item is enough, because a key sorts before all longer keys that begin with it.
     let request = ListRequest { limit: Some(1), ..start(state, &key, options, false).await? };
     let page = state.objects.store.list(request).await?;
     let Some(kv) = page.items.iter().find(|kv| kv.key == key) else { return Ok(None) };

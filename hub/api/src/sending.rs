@@ -27,7 +27,7 @@ pub fn within_budget(response: Response, memory: &Account, is_read: bool) -> Res
         reservation => reservation.ok(),
     };
     let (mut parts, body) = response.into_parts();
-    // With the length, a client notices if its response is given up.
+    // Send the length, so that the client notices if the hub cuts the response short.
     parts.headers.insert(CONTENT_LENGTH, length.into());
     let pieces = body.into_data_stream().map(move |piece| {
         let _held = &reservation;

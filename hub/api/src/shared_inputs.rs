@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use super::checks::caller;
 use super::creator::annotate;
 
-/// Writes the record of a new object, or removes a record that the client sent.
+/// Records in an annotation which datasets of other namespaces a new object reads. If the client has sent that
+/// annotation, it is replaced or removed.
 ///
 /// # Errors
 /// 403 if the caller may not read the files of one of the datasets, and otherwise 404 if it does not exist.

@@ -157,7 +157,7 @@ async fn delete_old<R: Resource>(
     Ok(())
 }
 
-/// When an Event without an owner last occurred. The others go with their owners.
+/// When an Event last occurred. `None` if it has an owner or a finalizer, since it is then not deleted by its age.
 fn last_occurred(event: Event) -> Option<Timestamp> {
     let is_unowned = event.metadata.owner_references.is_empty() && event.metadata.finalizers.is_empty();
     if is_unowned { event.last_timestamp.max(event.metadata.creation_timestamp) } else { None }
@@ -263,7 +263,7 @@ async fn edit(
     let txn = if stored::is_deleting(&object) && stored::finalizers(&object).is_empty() {
         let mut txn = Txn::delete(key, held.revision);
         txn.ops.extend(crate::copies::orphan_records(&kind.info, &object));
-        // Orphaning keeps an object's dependents, but a user's certificates are not among them.
+        // A deleted user's certificates must be revoked, even if the deletion has kept the user's dependents.
         if admission::is::<User>(&kind.info) {
             txn.ops.push(revoke_user(&*objects.store, &meta.name, now).await?);
         }

@@ -255,7 +255,7 @@ impl Registrar<'_> {
         })
     }
 
-    /// The namespaces and hub names of the datasets that would be deleted with the cluster.
+    /// The datasets that would be deleted with the cluster, each as its namespace and its name on the hub.
     ///
     /// # Errors
     /// A store error.

@@ -195,7 +195,7 @@ impl AuthorizationCache {
         loop {
             self.revision.send_replace(of_roles.revision().min(of_users.revision()).min(of_providers.revision()));
             let events = tokio::select! {
-                // A watch advances its revision when it is polled.
+                // Poll the watches first, because a watch advances its revision only when it is polled.
                 biased;
                 events = of_roles.next() => events?,
                 events = of_users.next() => events?,

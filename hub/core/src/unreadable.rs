@@ -36,7 +36,7 @@ pub fn problem(object: &Value) -> Option<&str> {
     metadata["annotations"][UNREADABLE].as_str().filter(|_| metadata["uid"].is_null())
 }
 
-/// Passes on an object that was read as of `revision`.
+/// Returns an object that was read at `revision`, unless it may be unreadable only because the key was rotated since.
 ///
 /// # Errors
 /// 410 for a placeholder from before the last key rotation, because that Secret may have been sound.
@@ -48,7 +48,8 @@ pub fn unless_rotated(vault: &Vault, object: Value, revision: Revision) -> Resul
     Ok(object)
 }
 
-/// If `old` is a placeholder, makes a new Secret of its replacement.
+/// If `old` is the placeholder of an unreadable Secret, turns `new` into a new Secret, with a fresh uid and without the
+/// placeholder's marks.
 ///
 /// # Errors
 /// If the replacement has no data: a change of labels must not turn an unreadable Secret into an empty one.

@@ -101,8 +101,8 @@ impl Vault {
         *self.locks.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locks);
     }
 
-    /// The revision since which the vault has held all the fleet's keys, if it is known to hold them now. A value that
-    /// was current then or later, and does not decrypt, is unreadable on every hub.
+    /// The revision since which this vault has had all of the fleet's keys, or `None` if it may lack one now. If a
+    /// value from that revision or a later one does not decrypt here, it does not decrypt on any hub.
     #[must_use]
     pub fn complete_since(&self) -> Option<Revision> {
         *self.complete_since.read().unwrap_or_else(PoisonError::into_inner)

@@ -94,9 +94,9 @@ pub struct Trust {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyStatus {
     Unchecked,
-    /// The evidence so far speaks for the key.
+    /// The key is probably the fleet's, but the store has not confirmed that yet.
     Plausible,
-    /// The store names the key.
+    /// The store records this key as the fleet's.
     Confirmed,
     /// The hub must stop, with this message.
     Refused(String),

@@ -266,14 +266,14 @@ impl Peers {
         Ok(HubServiceClient::new(channel).with_limit(MAX_MESSAGE))
     }
 
-    /// Opens a connection of its own to another hub, for the bytes of a relay.
+    /// Opens a separate connection to another hub, to carry the bytes of a relay.
     pub(crate) async fn dial_for_splice(&self, id: u64) -> Result<TlsStream<Stream>, DialError> {
         let hub = self.others().into_iter().find(|hub| hub.id == id).ok_or(DialError::Unknown { id })?;
         self.dialler.dial_hub(id, &hub.address, ALPN_SPLICE).await
     }
 
-    /// Fetches the first of these blocks from the first other hub that has it, with as many of the others as that hub
-    /// sends. The caller must verify their hashes.
+    /// Asks the other hubs in turn for the first of these blocks. The hub that has it may also send some of the
+    /// remaining blocks. The caller must verify the hashes of all of them.
     pub async fn blocks(&self, hashes: &[BlockHash]) -> Vec<Bytes> {
         let mut names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes()));
         let request = v1::BlockRequest { hash: names.next().unwrap_or_default(), more: names.collect() };

@@ -162,7 +162,8 @@ impl From<BlockError> for Status {
     }
 }
 
-/// Stores the blocks of a push in batches, and returns their number. Those before an error are stored too.
+/// Stores the blocks that an agent sends, in batches, and returns their number. If the stream fails, the blocks that
+/// have already arrived are still stored.
 async fn receive_blocks(mut stream: Streaming<v1::Block>, store: Blocks) -> Result<u64, Status> {
     let (mut batch, mut namespace, mut count) = (Batch::default(), String::new(), 0);
     let received = async {
@@ -219,7 +220,7 @@ impl AgentService for Sessions {
         request: Request<Streaming<v1::Block>>,
     ) -> Result<Response<v1::PutBlocksResponse>, Status> {
         caller(&request)?;
-        // In a task of its own, so that the blocks already received are kept if the push is cut off.
+        // Receive in a separate task, so that the blocks that have arrived are stored even if the call is cancelled.
         let received = self.tasks.spawn(receive_blocks(request.into_inner(), self.context.blocks.clone()));
         let stored = received.await.map_err(|_| BlockError::Stopped)??;
         Ok(Response::new(v1::PutBlocksResponse { stored }))

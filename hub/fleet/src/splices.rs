@@ -37,16 +37,17 @@ use crate::sessions::{AskError, Registry};
 
 /// How long the serving agent may take to dial. The reader waits somewhat longer, so that it learns the reason.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(8);
-/// The most splices at this hub. They take a sixth of its connections at most, and 80 MiB of buffers.
+/// The maximum number of splices at this hub. They take at most a sixth of its connections, and 80 MiB of buffers.
 const MAX_SPLICES: usize = 1024;
-/// The most splices of one cluster, so that others always find room.
+/// The maximum number of splices for one cluster, so that other clusters always find room.
 const MAX_SPLICES_OF_CLUSTER: usize = MAX_SPLICES / 2;
 
 /// A splice of this hub, from the request until its connections close.
 struct Entry {
     /// The cluster that the splice counts against.
     caller: String,
-    /// The cluster whose agent must bring the ticket, and where its connection goes. It is taken at that moment.
+    /// The cluster whose agent must present the ticket, and the channel that receives that agent's connection. `None`
+    /// once the ticket has been used.
     awaits: Option<(String, oneshot::Sender<Stream>)>,
     /// Ends both connections.
     closed: CancellationToken,
@@ -72,7 +73,7 @@ pub struct Splices {
     peers: Arc<Peers>,
     /// `None` if this hub relays nothing.
     copier: Option<Copier>,
-    /// By the number of their tickets.
+    /// The current splices, by the numbers of their tickets.
     entries: Mutex<HashMap<u64, Entry>>,
 }
 
@@ -133,7 +134,7 @@ impl Splices {
         Ok(Reservation { splices: self.clone(), number, closed })
     }
 
-    /// Has the agent of `owner` dial this hub, for the connection of `reader`.
+    /// Asks the agent of cluster `owner` to dial this hub, and splices its connection with that of cluster `reader`.
     async fn connect(self: Arc<Self>, reader: String, owner: String, operation: String) -> Result<Splice, String> {
         let (sender, dialled) = oneshot::channel();
         let reservation = self.reserve(&reader, Some((owner.clone(), sender)))?;

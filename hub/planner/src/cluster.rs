@@ -189,7 +189,8 @@ pub(super) async fn reconcile(
     }
     let Some(since) = cluster.metadata.deletion_timestamp else { return Ok(()) };
     let waited = context.clock.now().duration_since(since).unsigned_abs();
-    // Request cleanup immediately: an agent whose caches are still in use finishes it after being cut off.
+    // Ask the agent to clean up before waiting. If its caches stay in use past the deadline, it then already has the
+    // request, and can finish after it has been cut off.
     let has_left = has_left(context, informer, cluster).await?;
     if waited < LEAVE_TIMEOUT && (may_still_clean(informer, name, cluster) || !has_left) {
         return Ok(());

@@ -124,10 +124,11 @@ pub(super) struct InformerCache {
     pub(super) quotas: Quotas,
     pub(super) rules: Rules,
     pub(super) drains: Drains,
-    /// Behind a mutex because datasets are reconciled concurrently, and each takes its slots in one step.
+    /// The queue for the operations of rules and drains. It is behind a mutex because datasets are reconciled
+    /// concurrently, and each takes its slots in one step.
     pub(super) rule_queue: Mutex<RuleQueue>,
-    /// Since when this hub has been the leader without being cut off from most Storages. The delays of rules count from
-    /// this time at the earliest.
+    /// The time since which this hub has both led the fleet and reached most Storages. A rule's delay never counts from
+    /// an earlier time.
     pub(super) steady_since: Option<jiff::Timestamp>,
     /// The clusters whose state or labels have changed since the last tick.
     pub(super) changed_clusters: BTreeSet<String>,
@@ -182,8 +183,8 @@ impl InformerCache {
             || self.reports.contains_key(&(cluster.to_owned(), id.to_owned()))
     }
 
-    /// Cluster and id of the assignments of an operation (`owner` is its uid) or a repository (see
-    /// [`repository_owner`]).
+    /// The cluster and id of each assignment that belongs to `owner`. The owner is an operation's uid, or the
+    /// [`repository_owner`] of a repository.
     pub(super) fn work_keys<'a>(&'a self, owner: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
         let from = self.work_by_owner.range((owner.to_owned(), NamespacedName::default())..);
         from.take_while(move |(of, _)| of == owner).map(|(_, key)| key)

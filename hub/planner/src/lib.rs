@@ -54,7 +54,8 @@ use self::standby::watching;
 
 /// Interval for liveness checks, deadlines and retries.
 const TICK: Duration = Duration::from_secs(1);
-/// The interval with which a new leader begins. Agents connect right after a hub's start, and a command may wait for that.
+/// The shortest interval between ticks, with which a new leader begins. Agents connect right after a hub starts, and a
+/// command may be waiting for their clusters to become Ready.
 const FIRST_TICK: Duration = Duration::from_millis(25);
 /// Maximum event batches (a few thousand events each) applied before planning, so that ticks are not starved.
 const BATCHES: usize = 32;
@@ -158,7 +159,8 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 // stale and conflict forever.
                 catch_up(context, &mut informer, &mut watch, debounce_end).await?;
                 cluster::update_liveness(context, &informer, &mut failures, leading.elapsed()).await?;
-                // What was scheduled while the clock was ahead would otherwise wait for that time.
+                // If the clock was set back, replan everything. Work that was scheduled by the wrong time would
+                // otherwise wait until the clock reaches that time again.
                 let now = context.clock.now();
                 let was_set_back = std::mem::replace(&mut last_tick, now).duration_since(now).as_mins() > 0;
                 if context.needs_resync.swap(false, Ordering::Relaxed) || was_set_back {
@@ -180,7 +182,7 @@ async fn lead(context: &PlannerContext, mut informer: InformerCache, mut watch: 
                 }
                 catch_up(context, &mut informer, &mut watch, debounce_end).await?;
             }
-            // Work left in the queue.
+            // Do not wait for an event while work is left in the queue.
             () = std::future::ready(()), if informer.work_queue.waits() => {}
         }
     }

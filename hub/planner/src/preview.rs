@@ -30,10 +30,10 @@ use super::informer::{DatasetName, InformerCache};
 use super::overlay::Overlay;
 use super::{dataset, operations};
 
-/// More steps than the controllers take between two reports.
+/// A bound on the rounds of planning between two reports. The controllers need fewer rounds than this.
 const MAX_STEPS: usize = 64;
 
-/// The fleet as it would be with some more objects.
+/// A private view of the fleet, to which objects can be added without storing them.
 pub struct Preview {
     context: PlannerContext,
     overlay: Arc<Overlay>,
@@ -67,7 +67,7 @@ impl Preview {
             let mut prefixes = Vec::from([EPOCH_KEY, SEEDED_KEY, DELETED_NAMESPACES].map(str::to_owned));
             prefixes.extend(kinds.map(|kind| kind.prefix()));
             prefixes.extend((!targets.is_empty()).then(|| datasets.clone()));
-            // Of up to a million datasets, only those are decoded that count for the quota, or may lie near a target.
+            // There may be a million datasets, so decode only those that count for the quota or may lie near a target.
             let own = Dataset::INFO.namespace_prefix(namespace);
             let keeps = |kv: &KeyValue| {
                 !kv.key.starts_with(&datasets)
@@ -94,7 +94,8 @@ impl Preview {
         &self.context.objects
     }
 
-    /// Counts the clusters with a session as Ready, which nothing records while the planner is switched off.
+    /// Treats these clusters, which have sessions, as Ready. Their stored state does not say so while the planner is
+    /// switched off.
     pub fn set_connected(&mut self, clusters: &[String]) {
         for name in clusters {
             if let Some(status) = self.informer.clusters.get_mut(name).and_then(|cluster| cluster.status.as_mut()) {
@@ -179,7 +180,7 @@ impl Preview {
         self.put(&without_maintenance(dataset.clone()))?;
         let mut scans = next.assignments.iter().filter(|(_, work)| matches!(work.0, Work::Scan(_)));
         let Some((cluster, work)) = scans.find(|(cluster, work)| !informer.has_report(cluster, &work.0.id())) else {
-            // A later scan has the same id, and must not seem to be answered.
+            // Delete the reports. A later scan has the same id, and would otherwise seem to have finished already.
             for (cluster, id, _) in informer.dataset_work.of(name.as_str()) {
                 self.overlay.set(report_key(cluster, id), None);
             }
@@ -189,7 +190,8 @@ impl Preview {
     }
 }
 
-/// A real pass waits while unneeded files of earlier versions are removed, and then does the same as without that.
+/// Removes the pending cleanup of earlier versions from a dataset's copies. A real pass would wait for the cleanup and
+/// then do the same work, so the preview skips it.
 fn without_maintenance(mut dataset: Dataset) -> Dataset {
     dataset.status.iter_mut().flat_map(|status| &mut status.homes).for_each(|home| home.keeping.maintenance = None);
     dataset

@@ -70,8 +70,8 @@ async fn mismatches(objects: &Objects, info: &KindInfo, object: &Value) -> Resul
 }
 
 async fn stored_runtimes(objects: &Objects, dataset: &Dataset) -> Result<Vec<Runtime>, AdmissionError> {
-    // A dataset whose mounts Fluvial supports can get a warning at worst, which is not worth a round trip to the
-    // leader.
+    // If Fluvial supports all of the dataset's mounts, the check can only warn. A stale read is then good enough, and
+    // saves a round trip to the leader.
     let is_readable = dataset.spec.unsupported_mount().is_none();
     let consistency = if is_readable { Consistency::Stale } else { Consistency::Linearizable };
     let (name, mut all) = (&dataset.metadata.name, Vec::new());

@@ -14,9 +14,9 @@ use crate::dialect::Translation;
 use crate::error::{Result, SqlError};
 use crate::types::Type;
 
-/// The purpose under which results are reserved.
+/// The label of the memory that is reserved for query results.
 pub const RESULTS: &str = "query results";
-/// A value may have this many bytes however little memory its statement gets.
+/// The limit on a value's size never falls below this, even if the user has little memory left.
 const LEAST_VALUE_BYTES: usize = 8 * 1024;
 
 /// The memory for the values that a running statement holds.
@@ -39,7 +39,7 @@ impl ValueMemory {
         const MOST_COLUMNS: usize = 256;
         let columns = sql.matches(',').count().min(MOST_COLUMNS) + 1;
         let values = columns + sql.matches('(').count() + sql.matches("||").count();
-        // The other half is left for the result, and for the user's other requests.
+        // Use only half of the available memory. The rest is for the result, and for the user's other requests.
         let affordable = (memory.available() / 2 / values).max(LEAST_VALUE_BYTES);
         let limit = i32::try_from(affordable).map_or(most, |affordable| affordable.min(most));
         let reservation = memory.reserve(values * limit.unsigned_abs() as usize, "values of running statements")?;
@@ -83,7 +83,7 @@ pub struct ResultSet {
     pub(crate) rows: Vec<Vec<Value>>,
     /// The memory that the rows take.
     pub(crate) memory: Option<Reservation>,
-    /// Absent if every user may see the rows.
+    /// Checks that the user may still see the rows. `None` if every user may see them.
     pub still_visible: Option<StillVisible>,
 }
 

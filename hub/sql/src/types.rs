@@ -11,7 +11,8 @@ pub(crate) enum Type {
     /// not so for `bigint`.
     Small,
     Integer,
-    /// An integer or a double that divides and rounds as `numeric` does, with its decimal places if they are known.
+    /// PostgreSQL's `numeric`, with its number of decimal places if that is known. SQLite holds it as an integer or a
+    /// double.
     Numeric(Option<u8>),
     Real,
     Text,

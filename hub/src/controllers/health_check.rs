@@ -45,10 +45,10 @@ const SERVER_PACE: Pace = Pace { pause: Duration::from_secs(10), copies: 4 };
 const OUTAGE_PAUSE: Duration = Duration::from_secs(3);
 /// The timeout of one health check, so that an agent that hangs does not keep another agent from taking over.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Finding that nothing depends on a Storage reads the rows of all its copies. The answer holds for this many times as long
-/// as that took.
+/// Finding out that nothing depends on a Storage means reading the rows of all its copies. The answer is reused for the
+/// duration of that query, multiplied by this factor.
 const IDLE_PAUSE_FACTOR: u32 = 100;
-/// For how long an operation that has failed keeps the Storages of its dataset checked, since one of them may be the cause.
+/// After an operation has failed, the Storages of its dataset are checked for this long, since one may be the cause.
 const AFTER_FAILURE: Duration = Duration::from_mins(2);
 /// The number of entries in [`HealthCheck::files`] above which the map is cleared.
 pub(super) const MAX_FILES: usize = 4096;
@@ -76,7 +76,7 @@ pub(super) struct HealthCheck {
     files: HashMap<String, String>,
     /// The URIs of the conflicting copies whose descriptions [`catch_up`] has already read.
     inventoried: BTreeSet<String>,
-    /// Nothing depended on the Storage, and that is not looked up again before this time.
+    /// Set when nothing depends on the Storage: the time until which that answer is reused.
     idle_until: Option<Instant>,
 }
 
@@ -231,8 +231,8 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
     Box::pin(catch_up::run(state, storage, &clusters, &mut check.inventoried)).await
 }
 
-/// Whether nothing would act on an outage of the Storage, or on the loss of a copy in it, so that checking it would only
-/// cost requests. A Storage that may have a fault is checked until that has ended.
+/// Whether checking the Storage would only cost requests, because nothing would react to an outage or a lost copy. A
+/// Storage with a suspected fault is never idle.
 async fn is_idle(state: &ViewsState, storage: &Storage, check: &mut HealthCheck) -> Result<bool, ApiError> {
     let may_have_fault = check.found_change || check.failing_since.is_some() || storage.outage().is_some();
     if may_have_fault || storage.spec.check_every.is_some() {

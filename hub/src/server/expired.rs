@@ -32,7 +32,7 @@ pub(super) enum Expired {
 impl Expired {
     pub(super) fn code(&self) -> StatusCode {
         match self {
-            // Agents retry this error quickly; they take 401 to mean that an administrator must act.
+            // Use 503, which agents retry quickly. They take 401 to mean that an administrator must act.
             Self::RenewFirst { .. } | Self::NotYetValid { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::TooLate { .. } | Self::NotRenewable { .. } => StatusCode::UNAUTHORIZED,
         }

@@ -18,6 +18,6 @@ pub struct Services {
     /// Provides the addresses of the hubs that clients may fail over to.
     pub peers: Arc<Peers>,
     pub splices: Arc<Splices>,
-    /// Users' unread responses count against it.
+    /// The memory budget, against which responses count until their users have read them.
     pub memory: MemoryBudget,
 }

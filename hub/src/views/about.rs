@@ -80,7 +80,7 @@ pub(super) async fn show(
         contents_message: "only those who may read the files see the tables and the README".to_owned(),
         ..About::default()
     });
-    // A guest with whom one dataset is shared does not learn who belongs to the team.
+    // Only a caller who may list the namespace's datasets sees the readers. A guest must not learn who is in the team.
     if allowed(&extensions, Verb::List, on("", ""), None).is_ok() {
         about.readers = Some(readers(&extensions, namespace, on(&name, "file")));
     }

@@ -203,7 +203,7 @@ impl Export {
         for table in TABLES {
             let condition = match table.name {
                 "files" | "directories" if summary.all_versions => " WHERE version > 0",
-                // This table has rows only in a query that names two versions.
+                // Skip this table, which has rows only in a query that names two versions.
                 "file_changes" => continue,
                 _ => "",
             };

@@ -37,7 +37,7 @@ pub(super) async fn show(
     let version = query.for_listing().resolve(&asked)?;
     let namespaces = connected_namespaces(&state, &namespace).await?;
     let mut graph = Graph::default();
-    // The controller may not have compared a version that is only a moment old.
+    // Collect the datasets with a new version that the leader has not yet compared with the earlier versions.
     let mut uncompared = Vec::new();
     for namespace in &namespaces {
         let add = |dataset: &Dataset| {
@@ -65,7 +65,8 @@ pub(super) async fn show(
     Ok(Json(lineage))
 }
 
-/// A namespace, and all that are connected with it by jobs which read the datasets of another.
+/// Returns a namespace and all namespaces connected to it, directly or not. Two namespaces are connected if a job in
+/// one has read a dataset of the other.
 async fn connected_namespaces(state: &ViewsState, namespace: &str) -> Result<BTreeSet<String>, ApiError> {
     #[derive(Deserialize)]
     struct Edge {

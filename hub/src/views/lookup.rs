@@ -26,8 +26,8 @@ pub(super) async fn dataset(objects: &Objects, namespace: &str, name: &str) -> R
     found.map(|stored| stored.object).ok_or_else(|| ApiError::NotFound(subject(name)))
 }
 
-/// If a reference is a time, replaces it by the number of the version that was current then. Reads choose by a time
-/// only among the versions whose files are stored, but a list of files is there for each version.
+/// If a reference is a time, replaces it by the number of the version that was current then. A read could choose only
+/// among the versions whose files are still stored, but a listing needs only the manifest.
 pub(super) fn for_listing(dataset: &Dataset, reference: Option<&str>) -> Result<Option<String>, ApiError> {
     let now = jiff::Timestamp::now();
     match dataset.status.as_ref().zip(reference) {

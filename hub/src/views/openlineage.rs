@@ -37,7 +37,7 @@ const MAX_EVENT_BYTES: usize = 8 << 20;
 /// How many URIs one query looks for.
 const URIS_AT_ONCE: usize = 200;
 
-/// What has become of a finished run. Empty for an earlier event.
+/// The response to an event: what was recorded about the run. It is empty unless the event ends the run.
 #[derive(Default, Serialize)]
 pub(super) struct Recorded {
     inputs: Vec<String>,
@@ -47,7 +47,7 @@ pub(super) struct Recorded {
     warnings: Vec<String>,
 }
 
-/// A source or a copy.
+/// A source or a copy of a dataset, as the catalog lists it.
 #[derive(Deserialize)]
 struct Holder {
     namespace: String,
@@ -166,7 +166,7 @@ impl Report<'_> {
         Ok(permitted)
     }
 
-    /// The versions that the run has read. The other places go to `others`.
+    /// Returns the dataset versions that the run has read. The inputs that match no dataset are added to `others`.
     async fn inputs(
         &mut self,
         run: &Run,
@@ -188,7 +188,7 @@ impl Report<'_> {
                 let status = stored.object.status.as_ref()?;
                 let read = match &version {
                     Some(reference) => status.resolve(reference).ok()?,
-                    // The dataset may have been registered while the run was going on.
+                    // If the dataset was registered only after the run had started, assume its first version.
                     None => version_at(status, started).or_else(|| status.version_numbered(1))?,
                 };
                 Some(VersionId { namespace: namespace.clone(), ..stored.object.version_id(read) })
@@ -216,7 +216,8 @@ impl Report<'_> {
         Ok(inputs.into_iter().take(MAX_INPUTS).collect())
     }
 
-    /// The datasets that each place belongs to: those with the innermost source, or for an input also copy, around it.
+    /// Finds the datasets that each place belongs to: those with the innermost source that contains the place. For an
+    /// input, copies count as well as sources.
     async fn find<'p>(
         &self,
         places: &'p BTreeSet<Place>,

@@ -84,7 +84,8 @@ fn excluded_row(path: &str) -> Value {
 /// What a cutover has done about the files in the copy that Fluvial did not write.
 struct AfterCutover {
     excluded: Vec<String>,
-    /// The other such files were written while the copy was the source earlier, and are in the dataset again.
+    /// Whether the files that were not excluded are in the dataset again. They were written while the copy was the
+    /// source earlier.
     took_back: bool,
 }
 
@@ -98,7 +99,7 @@ fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) ->
     }
     let name = row.get("path")?.as_str()?;
     if RelativePath::parse(name).is_err() {
-        // No dataset can have such a key, so it needs no exclusion to stay somebody else's.
+        // This key is not a valid path, so it can never be in the dataset. It stays foreign without an exclusion.
         return Some(row);
     }
     let path = std::path::Path::new(name);
@@ -106,7 +107,8 @@ fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) ->
         return None;
     }
     if !took_back {
-        // It is an object beside a directory of its name, which no dataset can have either.
+        // The file was not excluded because it has the same name as a directory, which no dataset allows. It stays
+        // foreign.
         return Some(row);
     }
     row.insert("reason".to_owned(), json!(FileReason::Added));
@@ -114,7 +116,8 @@ fn after_cutover(mut row: Map<String, Value>, cutover: Option<&AfterCutover>) ->
     Some(row)
 }
 
-/// Whether a row belongs to a summary. A dataset shares the blocks of a pass's report, but only the rows about its sources.
+/// Whether the summary counts rows with this row's reason. A dataset reuses the report of a pass, but shows only the
+/// rows about its sources.
 fn is_counted(summary: &Summary, row: &Map<String, Value>) -> bool {
     let reason = row.get("reason").and_then(Value::as_str).unwrap_or_default();
     summary.reasons.is_empty() || summary.reasons.contains_key(reason)

@@ -48,7 +48,7 @@ fn required_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Ver
         .or_else(|| dataset_permission(method, segments))
 }
 
-/// The permissions for the endpoints that do for a client what it could do with the datasets themselves.
+/// The permissions for the endpoints that only do what a client could do itself with the datasets' objects.
 fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, ActionTarget<'a>)> {
     let on = |namespace, name, subresource| ActionTarget::Resource {
         group: DATA_GROUP,
@@ -61,12 +61,12 @@ fn dataset_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "scan"] => {
             Some((if method.is_safe() { Verb::Get } else { Verb::Patch }, on(namespace, name, "")))
         }
-        // Erasing deletes files from copies.
+        // Erasing a path deletes files from copies, so it needs the permission to delete copies.
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "versions"] if !method.is_safe() => {
             Some((Verb::Delete, on(namespace, name, "copies")))
         }
         _ if !method.is_safe() => None,
-        // The route leaves out what needs further permissions.
+        // This permission is enough, because the route omits the parts of its answer that need more.
         ["apis", DATA_GROUP, _, "namespaces", namespace, "datasets", name, "about"] => {
             Some((Verb::Get, on(namespace, name, "")))
         }
@@ -116,7 +116,7 @@ fn fleet_permission<'a>(method: &Method, segments: &[&'a str]) -> Option<(Verb, 
                 ActionTarget::Resource { group: FLUVIAL_GROUP, resource: "users", subresource, namespace: "", name };
             Some((verb, on))
         }
-        // The impact names folders of all namespaces, so only a caller who may delete the grant may read it.
+        // The answer names folders of all namespaces, so only a caller who may delete the grant may read it.
         (&Method::GET | &Method::HEAD, ["apis", FLUVIAL_GROUP, _, "accessgrants", name, "impact"]) => {
             Some((Verb::Delete, of_fleet("accessgrants", name)))
         }

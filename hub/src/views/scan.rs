@@ -19,7 +19,7 @@ use super::state::ViewsState;
 use super::versions;
 use crate::status::ApiError;
 
-/// How long one request waits. In this time another cluster may take over from one that is not Ready.
+/// How long one request waits for the scan. This gives another cluster time to take over from one that is not Ready.
 const PATIENCE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

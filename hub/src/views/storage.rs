@@ -131,7 +131,7 @@ async fn ask_agent(
     let (mut report, mut cannot_delete) = (CheckReport::default(), false);
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
-            // An older agent only writes and deletes, and answers with nothing.
+            // An older agent only writes and deletes a file, and sends an empty reply instead of a report.
             if !data.is_empty() {
                 report =
                     serde_json::from_slice(&data).map_err(|error| ApiError::Internal { message: error.to_string() })?;

@@ -40,7 +40,7 @@ pub(super) struct TreeQuery {
     /// Describe the path itself, whatever its type.
     #[serde(default)]
     stat: bool,
-    /// No file will be read, so a time selects the version that was current then.
+    /// The client will read no file, so a time may select a version whose files are no longer stored.
     #[serde(default)]
     listing: bool,
 }

@@ -36,7 +36,7 @@ type Name = Path<(String, String)>;
 pub(super) struct VersionQuery {
     #[serde(alias = "root")]
     version: Option<String>,
-    /// No file will be read, so a time selects the version that was current then.
+    /// The client will read no file, so a time may select a version whose files are no longer stored.
     #[serde(default)]
     listing: bool,
 }
@@ -76,8 +76,8 @@ fn refused(name: &str, refusal: Refusal) -> ApiError {
     }
 }
 
-/// `GET versions`, oldest first. `keptBytes` is the space that earlier versions take in each Storage. For a time,
-/// `selection` says which version it selects, and whether that was the current one then.
+/// `GET versions`, oldest first. `keptBytes` is the space that earlier versions take in each Storage. If the request
+/// names a time, `selection` says which version that time selects, and whether that version was current then.
 pub(super) async fn list(
     State(state): State<ViewsState>,
     Path((namespace, name)): Name,

@@ -1,7 +1,7 @@
 //! Remembers which sources have delivered a file with the wrong digest.
 //!
-//! A download learns that only at its end, when it can no longer change its source or send an error. The client's next
-//! attempt then uses another source, or is told the cause.
+//! A download detects a wrong digest only at its end, when it can no longer change its source or send an error. The
+//! client's next attempt then uses another source, or is told the cause.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,8 @@ use fluvial_model::manifest::Digest;
 use fluvial_model::routing::route::Source;
 
 const MAX_REMEMBERED: usize = 1024;
-/// For how long after its last source has failed a file is refused without another attempt. It may be repaired later.
+/// Once all sources have failed for a file, downloads are refused for this long. Later ones try again, because the file
+/// may have been repaired.
 const REFUSAL_TIME: Duration = Duration::from_secs(5);
 /// For how long a source is avoided for a file.
 const AVOIDANCE_TIME: Duration = Duration::from_mins(10);
@@ -35,8 +36,8 @@ impl WrongFiles {
         self.all().retain(|(known, ..)| *known != digest);
     }
 
-    /// The sources among these that have not failed for a digest. If all have, they are forgiven, and none is returned if
-    /// the last one has only just failed.
+    /// Returns the sources that have not failed for this digest. If all have failed, their failures are forgotten. The
+    /// result is then empty if the last failure was just now, and otherwise has all sources.
     pub fn others(&self, digest: Digest, sources: &[Source]) -> Vec<Source> {
         let mut all = self.all();
         all.retain(|(_, _, time)| time.elapsed() < AVOIDANCE_TIME);

@@ -70,7 +70,7 @@ impl Volume {
 
     /// What is left for new data.
     pub fn room(&self) -> Room {
-        // For the write-ahead logs, deletions, and the reports of running work.
+        // Keep some space for the write-ahead logs, for deletions, and for the reports of running work.
         let spare = (self.size / 8).clamp(16 * MIB, 128 * MIB);
         // The catalog exists three times while a snapshot replaces the previous one. A previous snapshot that is larger
         // than the catalog makes room only after it has been replaced.
@@ -83,7 +83,8 @@ impl Volume {
             margin_bytes: signed(spare / 2),
             free_bytes: self.free,
             history_limit: (self.usable() / 16).clamp(4 * MIB, 1024 * MIB),
-            // Other files do not lower this limit, because pruned records do not come back when those files are gone.
+            // This limit ignores other files on the volume. They may go away again, but pruned audit records never come
+            // back.
             audit_limit: (self.size / 24).clamp(2 * MIB, 1024 * MIB),
         }
     }

@@ -41,7 +41,7 @@ impl Default for Limits {
             rows: 100_000,
             bytes: 64 * 1024 * 1024,
             value_bytes: 1024 * 1024,
-            // With four, two users with slow statements still leave one to the others.
+            // There are at least four, so that two users with slow statements still leave a connection for the others.
             connections: std::thread::available_parallelism().map_or(0, |cores| cores.get() + 2).clamp(4, 32),
         }
     }

@@ -127,7 +127,7 @@ impl RowFilter {
 pub(super) struct FilterViews {
     /// The random prefix of the hidden names.
     secret: String,
-    /// Whether the conditions of a statement may reach the stored tables.
+    /// Whether SQLite may inline the views, and so apply a statement's conditions directly to the stored tables.
     is_inlined: bool,
     has_outages: bool,
 }
@@ -174,7 +174,8 @@ impl FilterViews {
     fn visible_rows(&self, table: &Table, visible: &Visible) -> String {
         let shown = |Column { name, kind, .. }: &Column| {
             match self.has_outages.then(|| outages::column(table.name, name, &self.outages())).flatten() {
-                // The cast keeps the column's affinity.
+                // The cast gives the computed value the stored column's affinity, so that SQLite compares it in the
+                // same way.
                 Some(value) => format!("CAST({value} AS {}) AS \"{name}\"", kind.declared()),
                 None if (table.name, *name) == ("copies", "cost_per_month") => format!("{} AS {name}", self.own_cost()),
                 None => format!("\"{name}\""),
@@ -216,8 +217,9 @@ impl FilterViews {
         forms.into_iter().filter_map(condition).collect()
     }
 
-    /// The cost of a copy in a namespace whose datasets the caller may list. A team does not see the rows of Storages,
-    /// but does see the prices of those that it uses. Somebody with whom a single dataset is shared does not.
+    /// An SQL expression for the monthly cost of a copy. It is NULL unless the caller may list all datasets of the
+    /// copy's namespace. A team thus learns the prices of the Storages that it uses, but a guest with one shared
+    /// dataset does not.
     fn own_cost(&self) -> String {
         let Rows { group, resource, .. } = Rows::DATASET;
         format!(

@@ -60,7 +60,8 @@ async fn check_in_any_order(objects: &Objects, info: &KindInfo, object: &Value) 
     if is::<DataProcess>(info) {
         let process = DataProcess::from_value(object)?;
         let (namespace, name) = process.dataset();
-        // The error would list the datasets of another namespace. The API looks there only for a caller with the right.
+        // Skip a dataset of another namespace, because the error would list that namespace's datasets. The API checks
+        // such a dataset itself, after it has checked the caller's right to read it.
         if namespace == process.metadata.namespace {
             let at = Path::root("spec").key("dataset").key("name");
             require::<Dataset>(objects, namespace, name, &at, &mut errors, &mut Admitted::default()).await?;

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::common::{AdmissionError, is};
 use crate::objects::{Objects, visit_all};
 
-/// The earlier restore points that would expire sooner than they do now.
+/// The existing restore points that would expire sooner under the new rule.
 #[derive(Default)]
 struct Shortened {
     points: u64,
@@ -72,7 +72,7 @@ fn duration_text(seconds: u32) -> String {
     format!("{}{unit}", seconds / length)
 }
 
-/// A warning if the rule drops names of datasets or its selector.
+/// Returns a warning if the new rule no longer names some datasets, or has replaced or removed its selector.
 fn deselection(rule: &CopyRule, old: &CopyRuleSpec) -> Option<String> {
     let new = &rule.spec.datasets;
     let mut dropped: Vec<String> = old.datasets.names.iter().filter(|it| !new.names.contains(it)).cloned().collect();
@@ -94,7 +94,8 @@ async fn shortened(
 ) -> Result<Shortened, AdmissionError> {
     let namespace = &rule.metadata.namespace;
     let keep_seconds = rule.spec.keep_seconds();
-    // The longest `keep` among a dataset's rules counts, so the points are grouped by the names of the other rules.
+    // A restore point is kept for the longest `keep` among its dataset's rules. Group the points by those other rules,
+    // which may still keep them.
     let mut groups = BTreeMap::<Vec<String>, Shortened>::new();
     let mut add = |dataset: Dataset| {
         let status = dataset.status.unwrap_or_default();
@@ -107,7 +108,7 @@ async fn shortened(
             group.keep_seconds = group.keep_seconds.max(point.keep_seconds);
         }
     };
-    // A namespace may have a million datasets, so they are read only when the rule's own `keep` falls.
+    // A namespace may have a million datasets, so list them only if the rule's `keep` becomes shorter.
     if rule.spec.datasets.selector.is_some() && old.is_some_and(|old| old.keep_seconds() > keep_seconds) {
         visit_all(&*objects.store, &Dataset::INFO.namespace_prefix(namespace), Consistency::Stale, |page| {
             let all = page.iter().filter_map(|kv| Some(objects.decode::<Dataset>(kv).ok()?.object));

@@ -8,7 +8,7 @@ use crate::stored;
 
 /// The fields of a spec that stop work.
 const STOPS: [&str; 3] = ["cancel", "pause", "suspend"];
-/// How much a write that stops work may add: the field, and its manager.
+/// How many bytes a write that stops work may add to an object: enough for the field and its entry in `managedFields`.
 const STOP_BYTES: u64 = 1024;
 
 /// Checks that there is room for `object`, which is new or replaces `old`.
@@ -16,7 +16,7 @@ const STOP_BYTES: u64 = 1024;
 /// # Errors
 /// If a hub lacks the room.
 pub fn check(space: &Space, object: &Value, old: Option<&Value>, origin: Origin<'_>) -> Result<(), NoSpace> {
-    // A part belongs to a migration that is already running.
+    // A part of a migration is never refused, because the migration as a whole is already running.
     if matches!(origin, Origin::Part { .. }) {
         return Ok(());
     }
@@ -40,7 +40,7 @@ fn winds_down(object: &Value, old: &Value) -> bool {
         || stored::finalizers(object).len() < stored::finalizers(old).len()
 }
 
-/// About the length of a value's JSON. The `resourceVersion` is not stored, and a request may omit it.
+/// Estimates the length of a value's JSON. The `resourceVersion` is not counted, because it is never stored.
 fn size(value: &Value) -> u64 {
     match value {
         Value::String(text) => text.len() as u64 + 3,

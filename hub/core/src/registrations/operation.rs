@@ -83,8 +83,8 @@ impl Registrar<'_> {
         let old = old.map(O::to_value).transpose().map_err(no_json)?;
         let admitted = admission::admit(self.objects, &kind, &mut object, old.as_ref(), origin).await;
         let admitted = admitted.map_err(|error| match error {
-            // The cluster has already accepted the object, and a final refusal would end it for good. It waits instead
-            // for what can change without an edit of the operation.
+            // The member cluster has already accepted the operation, and a final refusal would end it for good. Grants
+            // and quotas can change, so these refusals only make it wait.
             AdmissionError::NotGranted { message } | AdmissionError::OverQuota { message } => {
                 ApiError::NotNow { message }
             }

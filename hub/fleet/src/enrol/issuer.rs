@@ -129,7 +129,8 @@ impl Issuer {
     pub async fn renew<T>(&self, csr: &Csr, request: &Request<T>) -> Result<String, Status> {
         let leaf = request.extensions().get::<Peer>().and_then(|peer| peer.verified.as_deref());
         let leaf = leaf.ok_or_else(|| Status::unauthenticated("a renewal needs a client certificate"))?;
-        // A certificate that is dated by a clock that was set back could be beyond its grace period once that returns.
+        // A clock that was just set back would date the certificate in the past. Once the clock is corrected, the
+        // certificate could be too old even to be renewed.
         if self.clock.for_records().duration_since(self.clock.now()).as_mins() > 0 {
             return Err(Status::unavailable(
                 "this hub's clock has just been set back, so it renews no certificate yet",

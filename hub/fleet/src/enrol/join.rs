@@ -278,7 +278,7 @@ impl Joins {
         Ok((id, writes))
     }
 
-    /// The hub previously admitted with this token.
+    /// Answers a repeated join with the id and address of the hub that this token has already admitted.
     async fn same_hub(&self, token: &str) -> Result<Step, Status> {
         let hubs = admitted_hubs(&self.objects, Consistency::Linearizable).await.map_err(unavailable)?;
         let hub = hubs.into_iter().find(|hub| hub.token == token && !hub.leaving);
@@ -394,7 +394,7 @@ fn purpose(request: &v1::JoinRequest) -> Result<Option<Purpose>, Status> {
     }
 }
 
-/// The token's cluster. For a hub token, returns a purpose that cannot match.
+/// The purpose of joining the cluster that the token names. A hub token gives an empty name, which matches no token.
 fn named_by(record: &TokenRecord) -> Purpose {
     match &record.purpose {
         Purpose::Cluster(name) => Purpose::Cluster(name.clone()),

@@ -51,7 +51,8 @@ impl KeyCheck<'_> {
             Recorded::Outdated(revision) => Txn::replace(key, revision, own.clone().into_bytes()),
             Recorded::Nothing => Txn::create(key, own.clone().into_bytes()),
         };
-        // No rotation ends before every hub uses the new key, so a confirmed hub still has the fleet's key.
+        // A hub whose key was confirmed earlier still has the fleet's key, because no rotation ends before every hub
+        // uses the new key.
         let is_confirmed = self.keys.status() == KeyStatus::Confirmed;
         match if is_confirmed { Verdict::Record } else { self.verdict(&own).await? } {
             Verdict::Record => {

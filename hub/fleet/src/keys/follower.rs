@@ -26,7 +26,8 @@ use crate::peers::Peers;
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before retrying after an error.
 const RETRY: Duration = Duration::from_millis(500);
-/// The same while the hub waits for its store at startup. It is short because no user is served meanwhile.
+/// The delay before retrying while the hub waits for its store at startup. It is short because no user is served
+/// meanwhile.
 const STARTUP_RETRY: Duration = Duration::from_millis(50);
 
 /// Applies key rotations on one hub.

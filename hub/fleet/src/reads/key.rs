@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use secrecy::ExposeSecret as _;
 use serde::{Deserialize, Serialize};
 
-/// A key's record.
+/// The contents of an access key, which are encrypted to form its ID.
 #[derive(Serialize, Deserialize)]
 pub struct AccessKey {
     user: String,

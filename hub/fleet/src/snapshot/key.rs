@@ -16,7 +16,8 @@ pub type SnapshotKey = Zeroizing<[u8; KEY_BYTES]>;
 const SALT_BYTES: usize = 16;
 const ALGORITHM: &str = "argon2id";
 
-/// The second recommendation of RFC 9106, section 4, with one lane: 64 MiB, three passes.
+/// The cost of deriving a key: 64 MiB and three passes. This is the second recommendation in section 4 of RFC 9106, but
+/// with one lane.
 const MEMORY_KIB: u32 = 64 * 1024;
 const ITERATIONS: u32 = 3;
 /// Upper bounds on the parameters in a file, so that a crafted file cannot exhaust the reader's machine.

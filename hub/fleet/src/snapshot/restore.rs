@@ -215,7 +215,7 @@ impl Restoring {
             || key.starts_with(KEY_IDS)
             // A rotation of the Secrets key is moot: all Secrets in a snapshot are encrypted with one key.
             || key == rotation_key(SharedKey::Secrets)
-            // A token consumed after the snapshot would become valid again.
+            // Drop the join tokens, because one that was used after the snapshot would become valid again.
             || key.starts_with(&JoinToken::INFO.prefix());
         if left_out {
             return Ok(());

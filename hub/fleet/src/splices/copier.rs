@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 /// The buffers of one splice. Requests are small, and responses carry the files.
 const REQUEST_BUFFER: usize = 16 << 10;
 const RESPONSE_BUFFER: usize = 64 << 10;
-/// A connection's turn at the limit lasts at most this part of a second. So even with a low limit, each of a thousand
-/// connections gets a turn before its agent takes it for dead.
+/// Under a bandwidth limit, a connection sends at most one second's bytes divided by this number at a time. Even with a
+/// low limit and a thousand connections, each then gets a turn before its agent considers it dead.
 const TURNS_PER_SECOND: u64 = 256;
-/// Unused bandwidth is saved up for this long, so that late timers cost none.
+/// Unused bandwidth is saved up for this long, so that none is lost when a timer fires late.
 const BURST: Duration = Duration::from_millis(20);
 /// The serving agent sends a ping every 30 s, and the reader answers it. A connection that is silent for longer is dead.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -28,7 +28,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(90);
 /// A bandwidth limit at which the connections take turns.
 struct Pacer {
     bytes_per_second: u64,
-    /// When the bytes that were sent so far are paid for.
+    /// The time at which the bandwidth limit allows the next byte to be sent.
     free_at: Mutex<Instant>,
 }
 
@@ -48,7 +48,7 @@ impl Pacer {
 
 pub(super) struct Copier {
     pacer: Option<Arc<Pacer>>,
-    /// Started by the first splice.
+    /// The runtime of the copying thread, which is started for the first splice.
     runtime: OnceCell<Runtime>,
 }
 

@@ -11,12 +11,12 @@ use super::names::DatasetName;
 pub(crate) struct Drains {
     /// One entry for each stalled copy of a dataset.
     stalled: BTreeMap<DatasetName, Vec<Blocked>>,
-    /// The number of these copies for each generation of a Storage.
+    /// The number of stalled copies in each Storage, separately for each generation of its spec.
     counts: BTreeMap<String, u64>,
 }
 
 impl Drains {
-    /// How many copies were found stalled at the Storage's present generation.
+    /// The number of copies that cannot leave the Storage, as found under its current spec.
     pub(crate) fn stalled_in(&self, storage: &Storage) -> u64 {
         self.counts.get(&storage.observed()).copied().unwrap_or_default()
     }

@@ -136,7 +136,7 @@ pub(crate) struct Operations {
     decoders: Vec<Decoder>,
     by_key: BTreeMap<OperationKey, CachedOperation>,
     by_uid: HashMap<String, OperationKey>,
-    /// The unfinished operations that each dataset's status follows.
+    /// For each dataset, the unfinished operations on which its status depends.
     by_dataset: BTreeMap<DatasetName, BTreeSet<OperationKey>>,
     /// The uids of the operations that this release cannot decode, for example because they are in a phase that a newer
     /// release added.
@@ -230,7 +230,7 @@ impl Operations {
         from.map_while(|(_, cached)| Some(cached.typed()?.value))
     }
 
-    /// The unfinished operations of a kind that a dataset's status follows.
+    /// The unfinished operations of one kind on which a dataset's status depends.
     pub fn unfinished_on<O: Operation>(&self, dataset: &DatasetName) -> impl Iterator<Item = &O> + use<'_, O> {
         let keys = self.by_dataset.get(dataset).into_iter().flatten();
         keys.filter_map(|key| Some(self.by_key.get(key)?.typed()?.value))

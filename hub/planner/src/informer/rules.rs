@@ -14,7 +14,7 @@ use super::names::DatasetName;
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) met: u64,
-    /// For each of the other datasets, why the rule is not met. The datasets that need a user sort first.
+    /// Why the rule is not met, for each dataset where it is not. The datasets that need a user to act sort first.
     pub(crate) unmet: BTreeMap<(Unmet, DatasetName), Box<str>>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum Unmet {
 /// How one dataset is counted in one tally.
 #[derive(Debug)]
 struct Share {
-    /// The key of the tally: the rule's `observed`.
+    /// Identifies the tally, which belongs to one generation of one rule.
     observed: Arc<str>,
     /// `None` if the rule is met.
     unmet: Option<Unmet>,

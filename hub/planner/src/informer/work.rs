@@ -70,7 +70,7 @@ impl AssignedCache<'_> {
     }
 }
 
-/// Id and cluster, ordered so that a dataset's entries are adjacent.
+/// The id of an assignment and its cluster. The id comes first, so that a dataset's entries sort together.
 type WorkKey = (Arc<str>, Arc<str>);
 
 /// All work of the dataset controller.
@@ -122,7 +122,7 @@ impl DatasetWorkIndex {
         self.pieces.get(&(id.into(), cluster.into()))
     }
 
-    /// Cluster, id and entry for all work of the dataset `NAMESPACE/NAME`.
+    /// All work of the dataset `NAMESPACE/NAME`, each with its cluster and id.
     pub(crate) fn of(&self, dataset: &str) -> impl Iterator<Item = (&str, &str, &WorkEntry)> {
         OWN_WORK.into_iter().flat_map(move |kind| {
             let start: Arc<str> = format!("{kind}/{dataset}/").into();

@@ -17,8 +17,8 @@ use super::operations::OperationKey;
 
 /// Batches up to this size still get high priority.
 const SMALL_BATCH: usize = 1000;
-/// The last part of the backlog gets one of every this many backlog turns, so that a series of bulk changes does not
-/// starve it.
+/// The queue with the lowest priority is served once in this many turns of the backlog, so that a series of bulk
+/// changes does not starve it.
 const TURNS_FOR_LAST: usize = 16;
 
 /// A round-robin queue of datasets.
@@ -120,7 +120,8 @@ pub(crate) struct WorkQueue {
     first: FairQueue,
     later: RoundRobinQueue,
     last: RoundRobinQueue,
-    /// The backlog's datasets whose next watch event comes from the planner's own write.
+    /// The datasets from the backlog that the planner has just written, and whose watch events are therefore not
+    /// urgent.
     own_writes: BTreeSet<DatasetName>,
     backlog_turns: usize,
     is_turn_of_backlog: bool,

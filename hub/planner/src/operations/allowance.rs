@@ -57,8 +57,8 @@ pub(super) fn update(
 ) {
     let limit = informer.quotas.limit(&work.dataset.namespace, |spec| spec.storage_bytes);
     let is_limited = match work.task() {
-        // A sync's dry run is limited too. Otherwise a follower would be charged for every pass that the quota then
-        // refuses.
+        // A sync's dry run is limited too. Otherwise a sync that follows its source would be charged for every pass
+        // that the quota then refuses.
         Task::Mirror { .. } => true,
         Task::Create | Task::Continue => !work.is_dry_run(),
         Task::Check => false,

@@ -9,8 +9,8 @@ use crate::apply::Change;
 use crate::context::PlannerContext;
 use crate::informer::{AnyOperation, InformerCache};
 
-/// How long an operation stays that has a generated name, as those of commands do, and no TTL. An operation with a name
-/// of its own stays for good, because a tool that applies its manifest would create and run it again.
+/// How long a finished operation is kept if it has no TTL and its name was generated, as by a command. An operation
+/// with a chosen name is kept forever, because a tool that applies its manifest would create and run it again.
 const DEFAULT_TTL_SECONDS: i64 = 30 * 86_400;
 
 /// Deletes the operations whose TTL has expired, except recurring operations and those that another operation is still
@@ -49,7 +49,8 @@ pub(crate) async fn expire(context: &PlannerContext, informer: &InformerCache) -
     Ok(())
 }
 
-/// What an operation has in common with those of the same command and outcome; `None` if it has no default retention.
+/// A key that is equal for the operations of the same command with the same outcome. `None` if the default retention
+/// does not apply to the operation.
 fn series<'a>(kind: &'a str, operation: &'a dyn AnyOperation) -> Option<(&'a str, &'a str, &'a str, bool)> {
     let meta = operation.meta();
     let is_complete = operation.phase() == OperationPhase::Complete;

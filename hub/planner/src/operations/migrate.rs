@@ -102,8 +102,8 @@ impl Handler for DataMigrate {
         self.dataset().map(|(namespace, name)| Dependent::Dataset(DatasetName::new(namespace, name)))
     }
 
-    /// A pass over a mirror ends with its dataset even if it has work: it replaces and removes files, which a later
-    /// dataset may have as its source.
+    /// A pass over an existing mirror ends when its dataset is deleted, even if it is under way. It replaces and
+    /// removes files, and a later dataset may use those files as its source.
     fn ends_with_dataset(&self, has_work: bool) -> bool {
         !has_work || !self.spec.mode.makes_new_copy()
     }

@@ -204,7 +204,8 @@ fn last_transition(informer: &InformerCache, rule: &EventRule, state: ClusterSta
     times.max().filter(|last| last.as_str() > seen).unwrap_or_else(|| seen.to_owned())
 }
 
-/// Returns `below` while a matching cache holds less than the rule's percentage of the dataset.
+/// Returns the text `below` if a matching cache holds less than the rule's percentage of the dataset, and otherwise an
+/// empty string.
 fn below(informer: &InformerCache, rule: &EventRule, (namespace, name): (&str, &str)) -> String {
     let is_meant = |cluster: &str| rule.cluster.as_deref().is_none_or(|meant| meant == cluster);
     let level = u128::from(rule.percent.unwrap_or_default());
@@ -227,7 +228,7 @@ fn ended(informer: &InformerCache, namespace: &str, rule: &EventRule, seen: &str
     let all =
         informer.operations.runs_of(meant.kind.as_str(), operation.meta()).map(|run| &*run.object).chain([operation]);
     let expected = all.filter(|it| it.phase() == rule.phase.unwrap_or(OperationPhase::Complete));
-    // A time from a clock that was far ahead would hide every later end.
+    // Ignore times in the future. They come from a wrong clock, and would hide every run that ends before them.
     let is_plausible = |time: &Timestamp| time.duration_since(now) <= schedule::MAX_CLOCK_SKEW;
     let last = expected.filter_map(|it| it.status()?.finished_time).filter(is_plausible).max()?;
     let uid = &operation.meta().uid;

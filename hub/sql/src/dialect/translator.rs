@@ -92,7 +92,7 @@ impl Typed {
         }
     }
 
-    /// This value as it is referred to by another SQL text, such as a column name.
+    /// Returns a value of the same type whose SQL text is `sql`, such as the name of a column that holds this value.
     pub fn known_as(&self, sql: String) -> Self {
         Self { sql, kind: self.kind, origin: if self.is_untyped() { Origin::Computed } else { self.origin.clone() } }
     }

@@ -12,7 +12,7 @@ use rusqlite::{Connection, Error, Result, ffi, params_from_iter};
 
 use super::call::{MAX_VALUE_BYTES, pure};
 
-/// About half a second of work.
+/// The limit on the product of the two lengths. A call at this limit takes about half a second.
 const MAX_PRODUCT: usize = 256 * 1024 * 1024;
 /// The subtype with which SQLite marks a text as JSON.
 const JSON: u32 = 74;

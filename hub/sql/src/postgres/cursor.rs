@@ -45,7 +45,7 @@ impl Formats {
 pub(super) struct Cursor {
     pub fields: Fields,
     rows: std::vec::IntoIter<Vec<Value>>,
-    /// Released when the last row is sent.
+    /// The memory reserved for the rows. It is released when the last row is sent.
     memory: Option<Reservation>,
     still_visible: Option<StillVisible>,
 }
@@ -60,7 +60,8 @@ impl Cursor {
         Self { fields: fields.collect(), rows: rows.into_iter(), memory, still_visible }
     }
 
-    /// The rows were chosen by the user's rights when the query ran, so they are withheld once any of these has ended.
+    /// Fails if the user has lost a right since the query ran, because the remaining rows were filtered by the old
+    /// rights.
     fn check_rights(&self) -> Result<()> {
         if self.is_exhausted() || self.still_visible.as_ref().is_none_or(|is_visible| is_visible.0()) {
             return Ok(());

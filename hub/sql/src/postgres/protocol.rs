@@ -49,7 +49,7 @@ struct Protocol<'a> {
     session: Session,
     status: TransactionStatus,
     statements: HashMap<String, Arc<Statement>>,
-    /// The memory of the prepared statements, as of the latest one.
+    /// The memory reserved for the prepared statements. It is updated only when a statement is prepared.
     prepared: Reservation,
     portals: HashMap<String, Portal>,
     /// The values of the settings that were last reported to the client.

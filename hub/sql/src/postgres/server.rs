@@ -16,9 +16,9 @@ use crate::query::{Limits, Query, ResultSet};
 const MAX_SESSIONS: usize = 256;
 /// The session limit per user, so that one connection pool cannot lock everybody else out.
 const MAX_SESSIONS_PER_USER: usize = 64;
-/// Queries of the system tables that run at once.
+/// How many queries of the system tables may run at once.
 const INTROSPECTIONS: usize = 2;
-/// Statements that are translated at once.
+/// How many statements may be translated at once.
 const TRANSLATIONS: usize = 2;
 
 /// Checks passwords.

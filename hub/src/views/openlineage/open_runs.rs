@@ -83,7 +83,7 @@ impl Key {
 
     pub async fn remove(&self, objects: &Objects, revision: Option<Revision>) -> Result<(), ApiError> {
         if let Some(revision) = revision {
-            // After a conflict the run stays until newer ones push it out.
+            // A conflict is ignored. The run then stays stored until newer runs push it out.
             objects.store.txn(Txn::delete(&self.key, revision)).await?;
         }
         Ok(())

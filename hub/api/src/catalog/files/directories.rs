@@ -14,8 +14,8 @@ use super::scope::Scope;
 use super::virtual_table::Scan;
 use crate::catalog::query::Failure;
 
-/// Text that the path of every match begins with, once a slash is added to the path. `LIKE` ignores the case of ASCII
-/// letters, so the text is given by its first and last spellings in the order of bytes.
+/// A prefix that the path of every matching directory has, when the path is written with a final slash. `LIKE` ignores
+/// the case of ASCII letters, so the prefix has many spellings. `first` and `last` are those that sort first and last.
 struct Prefix {
     first: String,
     last: String,

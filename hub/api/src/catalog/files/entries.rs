@@ -25,7 +25,7 @@ pub(super) struct Entries {
 struct Report {
     copy: Arc<CopyName>,
     lines: Box<dyn Iterator<Item = Result<String, ReadError>>>,
-    /// If the report is that of another pass: which of its rows concern this copy too.
+    /// Selects the rows that also apply to this copy. Set only if the report comes from another pass.
     concerns_copy: Option<Filter>,
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Head {
     pub name: DatasetName,
     pub number: Option<u64>,
     pub root: Option<String>,
-    /// The number of its described version, and the root of the description.
+    /// The number of the version whose tables have been described, and the root of that description.
     pub contents: Option<(u64, String)>,
 }
 

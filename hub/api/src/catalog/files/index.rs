@@ -151,7 +151,7 @@ pub(super) struct Candidates {
     pub blocks: HashSet<BlockHash>,
     /// The datasets whose current version has one of these blocks, or could not be indexed.
     pub datasets: Vec<DatasetName>,
-    /// The key's limit has left some out.
+    /// Whether some candidates are missing, because the lookup stopped at the limit in its [`Key`].
     pub is_partial: bool,
 }
 

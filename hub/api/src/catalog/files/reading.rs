@@ -214,12 +214,13 @@ impl Reading {
         Some(self.changed_datasets()?.iter().chain(&candidates.datasets).cloned().collect())
     }
 
-    /// The datasets that were written since the index's position. `None` if the index has none.
+    /// The datasets that were written after the revision that the index has reached. `None` if they cannot be
+    /// determined.
     pub fn changed_datasets(&self) -> Option<&[DatasetName]> {
         self.changed.get_or_init(|| heads::changed(&lock(&self.catalog), self.position?).ok()?).as_deref()
     }
 
-    /// The error for a search whose index has failed when it was half read.
+    /// The error for a search that cannot continue, because reading the index failed partway through.
     pub fn index_failure(&self) -> Failure {
         let message = "the index could not be read, and is being rebuilt: try again".to_owned();
         self.check_deadline().err().unwrap_or(Failure::Query(QueryError::Sql { message }))

@@ -128,7 +128,8 @@ impl Scope {
                     versions.retain(|version| version.number == found.number);
                 }
                 Err(error @ UnknownVersion::Ambiguous(_)) => return Err(invalid(message(error))),
-                // Leaving this dataset out would make the answer look complete.
+                // The dataset may have had a version at that time, but its history no longer says which. Fail instead
+                // of skipping the dataset, since the answer would look complete without it.
                 Err(error @ (UnknownVersion::Forgotten { .. } | UnknownVersion::TooEarly { .. }))
                     if !status.is_newer_than(value, now) =>
                 {
@@ -144,7 +145,8 @@ impl Scope {
         Ok(versions)
     }
 
-    /// Whether a condition on `column` names a time before the dataset's first version. That time then counts as known.
+    /// Whether a condition on `column` names a time before the dataset's first version. If so, the scan no longer
+    /// reports that time as an unknown version.
     pub fn asks_for_earlier_time(&mut self, column: &str, status: &DatasetStatus) -> bool {
         let value = self.conditions.value(column, Test::Equal);
         let earlier = value.filter(|value| status.is_newer_than(value, jiff::Timestamp::now()));

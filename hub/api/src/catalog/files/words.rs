@@ -15,7 +15,7 @@ pub(super) const MIN_CHARACTERS: usize = 3;
 const FIELD_BITS: u32 = 4;
 const LENGTH_BITS: u32 = 6;
 
-/// A dataset in the index: its number, followed by the length of its name.
+/// The id of a dataset in the index. The high bits are its number, and the low bits the length of its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct Document(i64);
 
@@ -73,7 +73,7 @@ pub(super) fn set(db: &Connection, (namespace, name): &DatasetName, texts: &[(Fi
     Ok(())
 }
 
-/// The datasets that may have a word, each with the fields in which they may, as bits.
+/// Finds the datasets that may contain a word. Each comes with a bit mask of the fields in which the word may occur.
 pub(super) fn find(db: &Connection, word: &Word) -> Result<HashMap<Document, u16>> {
     let long = word.parts().iter().filter(|part| part.chars().count() >= MIN_CHARACTERS);
     let (sql, value) = match Vec::from_iter(long.map(|part| quoted(part))).join(" AND ") {
