@@ -192,6 +192,7 @@ impl Hub {
             let lifetime = config.certificate_lifetime;
             let dir = DataDirectory::new(&config.data_dir);
             let record = dir.record()?;
+            // Track the clock before anything is dated, so that a jump while the hub was stopped is noticed.
             let tracking = fluvial_runtime::clock::track(&config.data_dir).boxed();
             let keys = Arc::new(Keys::open(dir.clone())?);
             let names = config.names.for_certificate();
@@ -204,6 +205,7 @@ impl Hub {
                 lifetime,
             )?);
             let credentials = certificate.credentials();
+            // Bind the ports before opening the store, so that a port in use fails the start before Raft runs.
             let listener = match config.listener {
                 Some(listener) => listener,
                 None => listen(record.listen).await?.into(),
@@ -285,6 +287,7 @@ struct TaskOptions {
 }
 
 impl Components {
+    /// Creates the components and connects them with each other. None of their background tasks runs yet.
     fn new(
         foundation: Foundation,
         dir: &DataDirectory,

@@ -211,11 +211,13 @@ impl Catalog {
 
     /// Applies `entries` atomically, and returns their results and events.
     pub fn apply(&mut self, entries: &[Entry]) -> rusqlite::Result<(Vec<Applied>, Vec<Arc<Event>>)> {
+        // Work on a copy of the position, so that a failed transaction leaves it unchanged.
         let mut at = self.at.clone();
         let mut results = Vec::with_capacity(entries.len());
         let mut events = Vec::new();
         #[cfg(debug_assertions)]
         let mut digests = Vec::new();
+        // A simulation can inject the bug of committing the applied index before the data.
         if known_bug!(AppliedApart)
             && let Some(last) = entries.last()
         {
@@ -508,6 +510,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     shared.health.fail_with("the catalog cannot be written", &error);
                     io::Error::other(error)
                 })?;
+                // Publish before replying, so that a writer who reads at once sees its own write.
                 shared.publish(events, Revision(catalog.at.revision), catalog.at.entries());
                 Ok(results)
             })

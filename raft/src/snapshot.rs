@@ -120,6 +120,7 @@ impl Snapshots {
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
+            // A crash has interrupted the building or receiving of this snapshot.
             if name.starts_with("incoming-") {
                 std::fs::remove_file(entry.path())?;
             } else if let Some(found) = RetainedSnapshot::parse(&name) {
@@ -127,6 +128,7 @@ impl Snapshots {
             }
         }
         kept.sort_by_key(|(found, _)| found.entries);
+        // Take the newest snapshot that is intact, or that need not be read yet, and delete all older ones.
         let (mut current, mut damaged) = (None, Vec::new());
         for (found, path) in kept.into_iter().rev() {
             if current.is_some() {

@@ -124,6 +124,8 @@ pub fn is_enabled() -> bool {
 /// If a variable cannot be used. The message has none of their values, which may be secret.
 pub fn start(service: &str) -> Result<(), String> {
     let variable = |name: &str| std::env::var(format!("OTEL_{name}")).ok().filter(|value| !value.is_empty());
+    // As OpenTelemetry specifies, a variable for traces overrides the general one, and only the general endpoint gets a
+    // path appended.
     let setting =
         |name| variable(&format!("EXPORTER_OTLP_TRACES_{name}")).or_else(|| variable(&format!("EXPORTER_OTLP_{name}")));
     let below = |base: String| format!("{}/v1/traces", base.trim_end_matches('/'));
@@ -159,6 +161,7 @@ pub fn start(service: &str) -> Result<(), String> {
         [("service.name", &*service), ("service.version", env!("CARGO_PKG_VERSION")), ("host.name", host.trim())];
     let resource = json!({ "attributes": resource.map(|(key, value)| attribute(key, &json!(value))) });
     let (spans, queue) = mpsc::channel(QUEUE);
+    // A process has one exporter, so a second call starts nothing.
     if SPANS.set(spans).is_ok() {
         tokio::spawn(export(client.post(url).header(CONTENT_TYPE, "application/json"), resource, queue));
     }

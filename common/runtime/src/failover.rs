@@ -131,13 +131,18 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
         });
         let ended = if untried.is_empty() { Some(any.await) } else { timeout_at(due_at, any).await.ok() };
         match ended {
+            // The newest attempt is slow. Start the next place, and let the running attempts continue.
             None => is_due = true,
             Some((at, Err(error))) => {
+                // Only a failure of the newest attempt starts the next place early. An older one has a successor
+                // already.
                 is_due = at + 1 == running.len();
                 failed.push((running.remove(at).place, error));
             }
             Some((at, Ok(value))) => {
                 places[running[at].place].record_success(running[at].started.elapsed());
+                // A place is blamed only now that another has delivered. If all fail, the request itself may be at
+                // fault.
                 let overtaken = running[..at].iter().map(|attempt| (attempt.place, None));
                 for (place, error) in failed.iter().map(|(place, error)| (*place, Some(error))).chain(overtaken) {
                     if places[place].record_failure() {

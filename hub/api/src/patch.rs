@@ -128,6 +128,7 @@ fn size(value: &Value) -> usize {
 /// means that the items are plain values.
 const MERGED_LISTS: &[(&str, Option<&str>)] = &[("finalizers", None), ("ownerReferences", Some("uid"))];
 
+/// Applies a strategic merge patch to `object`. `field` names the object in error messages.
 fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(), PatchError> {
     let Value::Object(patch) = patch else {
         *object = patch.clone();
@@ -149,6 +150,7 @@ fn merge_strategic(object: &mut Value, patch: &Value, field: &str) -> Result<(),
         *object = Value::Object(Map::new());
     }
     let Value::Object(fields) = object else { return Ok(()) };
+    // Deletions from lists come first, so that they do not remove what the same patch adds.
     for (key, value) in patch {
         if let Some(list) = key.strip_prefix("$deleteFromPrimitiveList/") {
             let gone = value.as_array().map(Vec::as_slice).unwrap_or_default();

@@ -265,6 +265,7 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
     if !stored::meta(object, "resourceVersion").is_empty() {
         return Err(ApiError::BadRequest("resourceVersion should not be set on objects to be created".into()));
     }
+    // A status is written only through its subresource, so one that comes with a new object is dropped.
     if target.kind.info.status
         && let Some(fields) = object.as_object_mut()
     {
@@ -297,6 +298,7 @@ fn new_metadata(state: &ApiState, target: &Target, object: &mut Value) -> Result
         let subject = Subject::new(info, "");
         return Err(ApiError::required(subject, "metadata.name", "required value: name or generateName is required"));
     }
+    // Shorten the prefix if necessary, so that the name is still valid with its random suffix.
     let longest = info.name_rule.longest();
     let kept: String = prefix.chars().take(longest - SUFFIX).collect();
     let name = format!("{kept}{}", suffix());
@@ -564,6 +566,7 @@ fn requests_retry(target: &Target, old: &Value, new: &Value) -> bool {
 
 /// The object to store when `new` replaces `old` through the main resource or the status subresource.
 fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Result<Value, ApiError> {
+    // The status subresource changes only the status, and the main resource changes everything else.
     if target.part == Part::Status {
         let mut object = old.clone();
         if let Some(fields) = object.as_object_mut() {
@@ -585,6 +588,7 @@ fn merged(target: &Target, subject: &Subject, old: &Value, mut new: Value) -> Re
     let generation = old.pointer("/metadata/generation").and_then(Value::as_i64);
     let spec_changed = old.get("spec") != new.get("spec") || requests_retry(target, old, &new);
     let fields = metadata(&mut new)?;
+    // The hub manages these fields, so the stored values replace whatever the client has sent.
     for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generateName"] {
         match old.pointer(&format!("/metadata/{field}")) {
             Some(value) => fields.insert(field.to_owned(), value.clone()),

@@ -74,10 +74,12 @@ pub fn delete_object<'a>(
             let held = held.ok_or_else(|| ApiError::NotFound(subject.clone()))?;
             let uid = stored::meta(&held.object, "uid");
             check(&subject, &deletion.preconditions, uid, held.revision)?;
+            // An earlier request has begun the deletion, which now only waits for finalizers.
             if stored::is_deleting(&held.object) && !stored::finalizers(&held.object).is_empty() {
                 return Ok(DeleteOutcome::Marked(held.object));
             }
             let mut object = held.object;
+            // The finalizer keeps the object until garbage collection has detached its dependents.
             if deletion.orphan && !stored::finalizers(&object).contains(&ORPHAN_FINALIZER) {
                 push_finalizer(&mut object, ORPHAN_FINALIZER);
             }

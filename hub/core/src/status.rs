@@ -197,6 +197,7 @@ impl ApiError {
         let (code, reason) = self.code_and_reason();
         let mut details = serde_json::Map::new();
         let query = Subject { group: "fluvial.io", kind: "Query", plural: "query", name: String::new() };
+        // As in Kubernetes, `details.kind` is the kind for validation errors, and the plural name for the others.
         let subject = match self {
             Self::QueryLimit { .. } => Some((&query, query.kind)),
             Self::Forbidden { subject: Some(subject), .. } => Some((subject, subject.plural)),

@@ -239,6 +239,7 @@ async fn write_statuses(
     Ok(is_all)
 }
 
+/// Gathers what the informer cache knows about a dataset, and has the model plan its work and status. Writes nothing.
 pub(super) fn decide(
     context: &PlannerContext,
     informer: &InformerCache,
@@ -258,6 +259,7 @@ pub(super) fn decide(
         .filter_map(|(cluster, id, piece)| Some(((cluster.to_owned(), id.to_owned()), piece.report.as_deref()?)))
         .collect();
     let running = informer.migrations_of(name);
+    // The model is told separately of the migrations that make a new copy, and of those that work on an existing one.
     let [migrations, syncs] = [true, false].map(|makes_new_copy| {
         let chosen =
             running.iter().filter(|m| !m.spec.common.dry_run && m.spec.mode.makes_new_copy() == makes_new_copy);

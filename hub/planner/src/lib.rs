@@ -216,6 +216,7 @@ async fn reconcile(
     failures: &mut Failures,
 ) -> Result<Duration, ObjectError> {
     informer.enqueue_for_grants();
+    // Placements come before datasets, because a changed decision queues the datasets that it affects.
     for key in informer.work_queue.take_placements() {
         let outcome = placement::reconcile(context, informer, &key).await;
         failures.isolate(context, QueueItem::Placement(key), outcome).await?;
@@ -226,6 +227,7 @@ async fn reconcile(
         failures.isolate(context, QueueItem::Repository(name), outcome).await?;
     }
     informer.enqueue_for_rules(context.clock.now());
+    // Datasets get only a slice of time, so that a long queue does not keep new events from being applied.
     let (started, mut requeue, mut on_backlog) = (Instant::now(), Vec::new(), Duration::ZERO);
     while started.elapsed() < TIME_SLICE {
         let (batch_started, backlog) = (Instant::now(), informer.work_queue.backlog_len());
@@ -245,6 +247,7 @@ async fn reconcile(
             on_backlog += batch_started.elapsed();
         }
     }
+    // Queue the unfinished datasets only now. They can continue once the informer cache has seen their writes.
     for name in requeue {
         informer.work_queue.dataset(name);
     }

@@ -18,6 +18,7 @@ pub(super) async fn reconcile(
     informer: &mut InformerCache,
     name: &str,
 ) -> Result<(), ObjectError> {
+    // This comes first because it is needed even if the Storage has been deleted.
     let mut deletions = Change::default();
     for (key, revision) in informer.orphaned_copies.obsolete(name, informer.storages.get(name), DELETED_AT_ONCE) {
         deletions.delete(key, revision);

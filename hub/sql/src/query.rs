@@ -99,6 +99,7 @@ impl Query {
             let kind = self.translation.column_type(at, column.name());
             result.columns.push((column.name().to_owned(), kind.or_else(|| Type::named(column.decl_type()?))));
         }
+        // Without parameters, the caller has asked only for the columns.
         let Some(parameters) = &self.parameters else { return Ok(Ok(result)) };
         for (number, value) in (1..=statement.parameter_count()).zip(parameters) {
             statement.raw_bind_parameter(number, value)?;
@@ -121,6 +122,7 @@ impl Query {
                 };
                 values.push(value);
                 bytes += size_of::<Value>() + length;
+                // Check after each value, because a single row can be very large.
                 if bytes > max_bytes {
                     return Ok(Err(SqlError::limit(format!(
                         "the answer has more than {max_bytes} bytes; select less"

@@ -59,6 +59,7 @@ pub async fn run(
         if start.elapsed() > STABLE_UPTIME {
             backoff.reset();
         }
+        // Send the agents to other hubs at once. The server stays up, so that `/readyz` can report the failure.
         hub.sessions.shutdown().await;
         if failure.kind == FailureKind::Broken {
             let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, hub.shutdown()).await;
@@ -73,6 +74,7 @@ pub async fn run(
         }
         hub.shutdown().await;
         tracing::info!(after = failure.reason, "the hub is restarting");
+        // The disk may have filled up again, which is no reason to give up.
         hub = loop {
             match Hub::start(config()).await {
                 Ok(hub) => break hub,

@@ -54,6 +54,7 @@ pub(super) async fn adopt(
     let options = Options::parse(query.as_deref())?;
     let found = state.objects.get::<Storage>("", &name, Consistency::Linearizable).await?;
     let storage = found.ok_or_else(|| ApiError::NotFound(Subject::new(&Storage::INFO, &name)))?.object;
+    // A `continue` token has the form `INVENTORY.PAGE`. Without a token, a new inventory begins.
     let (id, number) = match options.text("continue").filter(|token| !token.is_empty()) {
         None => (fresh_uid(), 0),
         Some(token) => token
@@ -81,6 +82,7 @@ pub(super) async fn adopt(
     let mut copies = Vec::new();
     for found in &page.copies {
         let adopted = Box::pin(adopter.adopt(found)).await;
+        // A copy that cannot be adopted is reported with its error, and does not stop the others.
         copies.push(adopted.unwrap_or_else(|error| Adoption::skipped(found, chain(&error))));
     }
     let next = (!page.is_last).then(|| format!("{id}.{}", number.saturating_add(1)));

@@ -98,6 +98,8 @@ pub(super) async fn change(
             state.issuer.keys.rotate(key, &objects, clock).await?;
         }
         Action::Finish => {
+            // This call only checks the request. The leader finishes the rotation after `request_finish` has recorded
+            // it.
             finish(&state, key, request.now, &extensions).await?;
             let when = if request.now { Finish::Now } else { Finish::WhenSettled };
             let asked = leader::request_finish(&objects, key, when).await;

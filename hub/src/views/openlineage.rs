@@ -223,6 +223,7 @@ impl Report<'_> {
         places: &'p BTreeSet<Place>,
         is_input: bool,
     ) -> Result<Vec<(&'p Place, Vec<Match>)>, ApiError> {
+        // Query for every URI that could contain one of the places, and then pick the innermost match for each place.
         let around = |place: &Place| if let Place::Location(uri) = place { containing_uris(uri) } else { Vec::new() };
         let uris =
             Vec::from_iter(places.iter().flat_map(around).filter(|uri| !uri.contains('\0')).collect::<BTreeSet<_>>());

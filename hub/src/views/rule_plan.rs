@@ -47,6 +47,7 @@ pub(super) async fn create(
     extensions: Extensions,
     body: axum::body::Bytes,
 ) -> Result<Json<RulePlan>, ApiError> {
+    // The preview names the namespace's datasets, so the caller must be allowed to list them.
     let datasets = ActionTarget::Resource {
         group: DATA_GROUP,
         resource: "datasets",
@@ -66,6 +67,7 @@ pub(super) async fn create(
         namespace: &namespace,
         name: &name,
     };
+    // The warnings would reveal the stored rule, so it is ignored for a caller who may not read it.
     let may_read = allowed(&extensions, Verb::Get, stored, None);
     let old = old.filter(|_| may_read.is_ok());
     let spec = if query.merge {
@@ -77,6 +79,7 @@ pub(super) async fn create(
     };
     let mut rule = CopyRule::new(&namespace, &name, spec);
     rule.metadata.creation_timestamp = old.as_ref().and_then(|old| old.metadata.creation_timestamp);
+    // Mark the rule as the API would when storing it, because an administrator's rule is exempt from grants.
     rule.metadata.annotations.insert(TRUSTED.to_owned(), is_administrator(&extensions).to_string());
     let object = rule.to_value().map_err(|error| unreadable(&error))?;
     let refused = |error| admission::refused(Subject::new(&CopyRule::INFO, &name), error);

@@ -252,9 +252,11 @@ async fn require<R: Resource>(
         admitted.compares.push(Compare::UnchangedSince { key: found.object.key(), revision: found.revision });
         return Ok(Some(found.object));
     }
+    // The object is missing. The rest only builds the error's list of existing names.
     let prefix = R::INFO.key(namespace, "");
     let is_limited = R::INFO.scope == Scope::Cluster && !namespace.is_empty();
     let grants = if is_limited { crate::grants::load(objects).await? } else { Grants::default() };
+    // If grants will filter the names, the store cannot know how many are needed, so all are listed.
     let request = ListRequest { prefix, limit: grants.is_open().then_some(MAX_NAMES), ..ListRequest::default() };
     let listing = objects.store.list(request).await?;
     let mut names: Vec<&str> = listing.items.iter().filter_map(|kv| kv.key.rsplit('/').next()).collect();

@@ -128,6 +128,7 @@ impl Registration<'_> {
         let request =
             enrolment::Request { name, applicant, policy, is_expired, registered: &registered, cluster, was_removed };
         let decision = enrolment::decide(request).map_err(refused)?;
+        // A repeated request changes nothing, and only learns whether the cluster has been approved.
         if !decision.is_new {
             return Ok(Some(decision.approval));
         }
@@ -141,6 +142,7 @@ impl Registration<'_> {
         let cluster = self.requested(name, stored.map(|stored| stored.object), decision.approval);
         put(&mut txn, cluster.key(), revision, objects.encode(&cluster).map_err(unavailable)?);
         if let Some(token) = token {
+            // Read the token again for its revision, so that the transaction fails if it is revoked meanwhile.
             let token = objects.get::<kinds::JoinToken>("", &token.metadata.name, Consistency::Linearizable).await;
             let revoked = || Status::unauthenticated("the join token was revoked");
             let Stored { object: mut token, revision } = token.map_err(unavailable)?.ok_or_else(revoked)?;

@@ -23,6 +23,7 @@ impl Handler for DataLoad {
             .as_ref()
             .zip(version.and_then(|version| version.root.parse().ok()))
             .is_some_and(|(stored, root)| reads::sources(&stored.object, &informer.storages, root).is_empty());
+        // The load can use the caches that are assigned its version, in the clusters that its namespace is granted.
         let (mut caches, mut cache_reports) = (BTreeMap::new(), BTreeMap::new());
         for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
             let root = if self.spec.version.is_empty() {
@@ -61,6 +62,7 @@ impl Handler for DataLoad {
         });
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignments, Work::Load);
+        // The step may ask for a scan of the dataset. The request is committed together with the load's status.
         if let Some((request, Stored { object: mut dataset, revision })) = next.rescan.zip(dataset) {
             dataset.metadata.annotations.insert(rescan::REQUESTED.to_owned(), request);
             plan.change.put(context, &dataset, Some(revision))?;

@@ -257,11 +257,14 @@ impl Translator<'_> {
         Ok(Some(Typed::new(sql, kind)))
     }
 
+    /// Translates a call of a scalar function whose arguments are already translated.
     pub(super) fn call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
         let is_native = native_type(name).is_some() || listed(name, OF_NUMBERS);
         let is_pattern =
             name == "substr" && matches!(&arguments[..], [_, it] if !self.accepts(Type::Real, it) && it.is_untyped());
         let has_places = name == "trunc" && arguments.len() == 2;
+        // Under SQLite's rules its own function is used, except for two forms that only PostgreSQL has: `substring`
+        // with a pattern, and `trunc` with decimal places.
         if is_native && !self.is_postgres() && !is_pattern && !has_places {
             return self.native(name, arguments, &Modifiers::default());
         }
@@ -283,6 +286,8 @@ impl Translator<'_> {
                 self.overloaded(name, arguments)
             }
             ("extract", [field, time]) => {
+                // PostgreSQL prints seconds with six decimal places and milliseconds with three. Plural endings are
+                // trimmed, which turns `s` into an empty text and `ms` into `m`.
                 let places = match field.sql.to_ascii_lowercase().trim_matches('\'').trim_end_matches('s') {
                     "epoch" | "second" | "sec" | "" if time.kind != Type::Date => 6,
                     "millisecond" | "m" => 3,
@@ -322,7 +327,9 @@ impl Translator<'_> {
         self.found.sqlite_spelling |=
             listed(name, "total char") || (listed(name, "min max date") && arguments.len() > 1);
         let first = arguments.first().map_or(Type::Unknown, |first| first.kind);
+        // SQLite knows no result types, so derive the type here for the expressions that use this call.
         let kind = match (name, &mut arguments[..]) {
+            // SQLite's `coalesce` needs at least two arguments, whereas PostgreSQL's accepts one.
             ("coalesce" | "ifnull", [only]) => return Ok(only.clone()),
             ("coalesce" | "ifnull", all) | ("iif" | "if", [_, all @ ..]) => self.unify(all)?,
             ("min" | "max", [only]) => {

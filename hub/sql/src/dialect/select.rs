@@ -202,11 +202,13 @@ impl Translator<'_> {
         Ok(Relation { sql, columns })
     }
 
+    /// Translates one `SELECT`, together with the `ORDER BY` that applies to it.
     fn select(&mut self, select: &Select, order: &[OrderByExpr]) -> Result<Relation> {
         if let Some(sql) = Self::known_answer(select) {
             self.found.system_table = true;
             return Ok(Relation { sql, columns: Columns { known: Vec::new(), is_open: true } });
         }
+        // The parser also accepts clauses of other databases, which must not be silently dropped.
         let foreign = [
             select.lateral_views.len(),
             select.connect_by.len(),
@@ -220,6 +222,7 @@ impl Translator<'_> {
         let GroupByExpr::Expressions(groups, _) = &select.group_by else {
             return refuse(&select.group_by, "the columns");
         };
+        // `FROM` is translated first, because it brings the columns into scope that all other clauses refer to.
         let mut from = self.tables(&select.from)?;
         let Relation { sql: list, columns } = self.list(select, groups, &mut from)?;
         self.scope.aliases = columns.clone();

@@ -350,6 +350,7 @@ impl Protocol<'_> {
                 "BEGIN"
             }
             SessionCommand::Commit | SessionCommand::Rollback => {
+                // As in PostgreSQL, committing a failed transaction reports a rollback.
                 let commits = *command == SessionCommand::Commit && self.status != TransactionStatus::Error;
                 self.end_transaction();
                 if commits { "COMMIT" } else { "ROLLBACK" }
@@ -361,6 +362,7 @@ impl Protocol<'_> {
                 ));
             }
             SessionCommand::Savepoint(tag) => {
+                // Rolling back to a savepoint makes a failed transaction usable again.
                 self.status = TransactionStatus::Transaction;
                 tag
             }
