@@ -140,6 +140,7 @@ async fn serve(
         None => None,
     };
     let core = Arc::new(parts.core());
+    // The dispatcher runs assignments, and `files` answers direct reads and writes. The tasks below share both.
     let dispatcher = Arc::new(parts.dispatcher(core.clone()));
     let files =
         Arc::new(parts.files(core, dispatcher.clone(), read_server.as_ref().map(|server| server.endpoint.clone())));

@@ -44,6 +44,7 @@ impl CacheTasks {
         }
     }
 
+    /// Loads the work's paths into this node's cache, and publishes the progress meanwhile.
     async fn run_prefetch(
         &self,
         id: &str,
@@ -75,6 +76,7 @@ impl CacheTasks {
             }
             loop {
                 match self.engine.prefetch(&request, &progress).await {
+                    // The cache is a separate assignment, whose task may not have prepared this version yet.
                     Err(EngineError::NotPrepared { .. } | EngineError::Superseded { .. }) => {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
@@ -113,6 +115,7 @@ impl CacheTasks {
         if is_native {
             self.report_cache(&work.dataset).await?;
         }
+        // A path that the dataset lacks fails the load only now, so that the other paths have been loaded.
         if let Some(problem) = missing_target {
             (last.phase, last.problem) = (LoadPhase::Failed, Some(problem));
         }

@@ -58,7 +58,7 @@ use tokio_util::sync::CancellationToken;
 use self::migrate::copy_of;
 use super::folders;
 use super::report::WorkError;
-use crate::state::ledger::Assignment;
+use crate::state::ledger::{Assignment, Secrets};
 use crate::state::locate::is_on_machines;
 
 pub(super) use self::context::ticker;
@@ -98,18 +98,19 @@ impl Dispatcher {
                 Some(problem.message.clone())
             }));
             let ended = tokio::select! {
-                            biased;
-                            () = cancel.cancelled() => {
-                                if is_copy {
-                                    // Give the copy time to write the data that it has already read. The next run learns from the
-                                    // journal what was written.
-                                    let _ = tokio::time::timeout(fluvial_transfer::copy::STOP_LIMIT, attempt).await;
-                                }
-                                return Outcome::Stopped;
-                            }
-                            ended = &mut attempt => ended,
-            silent = Box::pin(stall.silence()), if is_copy => Err(silent),
+                biased;
+                () = cancel.cancelled() => {
+                    if is_copy {
+                        // Give the copy time to write the data that it has already read. The next run learns from the
+                        // journal what was written.
+                        let _ = tokio::time::timeout(fluvial_transfer::copy::STOP_LIMIT, attempt).await;
+                    }
+                    return Outcome::Stopped;
+                }
+                ended = &mut attempt => ended,
+                silent = Box::pin(stall.silence()), if is_copy => Err(silent),
             };
+            // If a server has fallen silent, the attempt is unfinished. Stop it now rather than after the backoff.
             drop(attempt);
             let (work, mut problem) = match ended {
                 Ok(()) => return Outcome::Settled,
@@ -117,26 +118,10 @@ impl Dispatcher {
                 Err((work, WorkError::Problem(problem))) => (work, problem),
             };
             stall.judge(work.as_ref(), &mut problem);
-            if problem.retrying
-                && problem.reason == Reason::SourceChanged
-                && matches!(work, Some(Work::Migrate(_) | Work::Backup(_)))
-            {
-                changed_attempts += 1;
-                if changed_attempts == CHANGED_ATTEMPTS {
-                    problem.retrying = false;
-                    problem.message.push_str("; stop writing to the source, or copy a snapshot of it");
-                }
-            }
+            limit_changed_attempts(work.as_ref(), &mut problem, &mut changed_attempts);
             let polling = !problem.retrying && work.as_ref().is_some_and(|work| is_polled(work, &problem));
             if polling {
-                // Back off in proportion to how long the failed attempt took.
-                backoff.raise_to(started.elapsed() * 10);
-                if matches!(work, Some(Work::Cache(_))) && problem.reason != Reason::NoSpace {
-                    // Each attempt lists the source and requests every missing file, and stores charge for those
-                    // requests. So the pause grows with the time for which the cache has been failing.
-                    let failing_for = failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed();
-                    backoff.raise_to((failing_for / 10).min(MAX_CACHE_POLL_DELAY));
-                }
+                slow_down_polling(&mut backoff, work.as_ref(), &problem, started.elapsed(), &mut failing_since);
             }
             // A cache's message names the file that failed first, which varies between attempts. So only the reasons of
             // a cache's problems are compared.
@@ -144,6 +129,7 @@ impl Dispatcher {
                 Some(Work::Cache(_)) => last.reason == problem.reason && self.caches.cache_has_failed(id, generation),
                 _ => last == problem,
             };
+            // Polled work can fail in the same way for days, so a repeated problem is not logged or reported again.
             if reported.replace(problem.clone()).is_some_and(|last| polling && is_repeated(last)) {
                 if wait(&mut backoff, &cancel).await {
                     continue;
@@ -225,6 +211,8 @@ impl Dispatcher {
         }
     }
 
+    /// Makes one attempt at an assignment. An error comes with the work, if that was found, because the kind of work
+    /// decides how the failure is reported and retried.
     async fn attempt(
         &self,
         id: &str,
@@ -241,6 +229,8 @@ impl Dispatcher {
         if let Some(problem) = folders::refused(&work, self.core.env.folder.as_deref(), self.core.env.caches) {
             return Err((Some(work), WorkError::Problem(problem)));
         }
+        // A cancelled migration only discards what it has written, so a missing Secret or source folder must not stop
+        // it here.
         let is_cancelled = matches!(&work, Work::Migrate(migrate) if migrate.cancel);
         if !is_cancelled
             && let Some(kubernetes) = &self.core.env.kubernetes
@@ -261,68 +251,80 @@ impl Dispatcher {
         if !is_cancelled && let Err(error) = self.core.check_folders(&work).await {
             return Err((Some(work), error));
         }
-        let done = match &work {
+        let performed = Box::pin(self.perform(id, generation, &work, &secrets, cancel)).await;
+        performed.map_err(|error| (Some(work), error))
+    }
+
+    /// Hands the work to the tasks for its kind, and publishes the report that they return.
+    async fn perform(
+        &self,
+        id: &str,
+        generation: u64,
+        work: &Work,
+        secrets: &Secrets,
+        cancel: &CancellationToken,
+    ) -> Result<(), WorkError> {
+        // For each kind of work, the special cases come before the general one.
+        let done = match work {
             Work::Scan(scan) if !self.core.env.caches && is_on_machines(scan) => {
                 self.scans.scan_elsewhere(id, generation, scan).await
             }
-            Work::Scan(scan) => self.scans.scan(Some(id), scan, &secrets, cancel).await,
-            Work::Contents(contents) => Box::pin(self.contents.read(contents, &secrets)).await,
-            Work::Cache(cache) => self.caches.cache(id, generation, cache, &secrets).await,
-            Work::Engine(engine) => Box::pin(self.engines.run_engine(id, generation, engine, &secrets)).await,
+            Work::Scan(scan) => self.scans.scan(Some(id), scan, secrets, cancel).await,
+            Work::Contents(contents) => Box::pin(self.contents.read(contents, secrets)).await,
+            Work::Cache(cache) => self.caches.cache(id, generation, cache, secrets).await,
+            Work::Engine(engine) => Box::pin(self.engines.run_engine(id, generation, engine, secrets)).await,
             Work::Migrate(migrate) if migrate.cancel => {
-                self.copies.discard(migrate, &secrets).await.map(Report::Migrate)
+                self.copies.discard(migrate, secrets).await.map(Report::Migrate)
             }
-            Work::Migrate(migrate)
-                if let Err(error) = Box::pin(self.copies.probe_ends(id, migrate, &secrets)).await =>
-            {
+            Work::Migrate(migrate) if let Err(error) = Box::pin(self.copies.probe_ends(id, migrate, secrets)).await => {
                 Err(error)
             }
             Work::Migrate(migrate) if migrate.imports_kept() => {
-                Box::pin(self.copies.import_kept(migrate, &secrets)).await
+                Box::pin(self.copies.import_kept(migrate, secrets)).await
             }
             Work::Migrate(migrate) => {
-                let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, &secrets, cancel));
+                // The pass is wrapped three times: to stop it if its target claim may no longer be written, to note the
+                // pods that use its sources meanwhile, and to check its tables afterwards.
+                let pass = Box::pin(self.copies.migrate_with_restores(id, generation, migrate, secrets, cancel));
                 let pass = Box::pin(self.copies.while_claim_is_free(migrate, pass));
                 let pass = Box::pin(self.core.with_source_users(migrate, pass));
-                let mut ended = Box::pin(self.copies.with_tables(pass, migrate, &secrets, cancel)).await;
+                let mut ended = Box::pin(self.copies.with_tables(pass, migrate, secrets, cancel)).await;
                 if let Ok(report) = &mut ended {
                     Box::pin(self.core.note_target_user(report, migrate)).await;
-                    Box::pin(self.copies.note_empty_sources(report, migrate, &secrets)).await;
+                    Box::pin(self.copies.note_empty_sources(report, migrate, secrets)).await;
                 }
                 ended
             }
-            Work::Remove(remove) => self.copies.remove(remove, &secrets, cancel).await,
-            Work::Keep(keep) => Box::pin(self.copies.maintain_area(keep, &secrets)).await,
-            Work::Claim(claim) => Box::pin(self.copies.claim(claim, &secrets)).await,
-            Work::Watch(watch) => self.watches.watch(id, generation, watch, &secrets).await,
-            Work::Backup(backup) => self.backups.backup(id, generation, backup, &secrets, cancel).await,
+            Work::Remove(remove) => self.copies.remove(remove, secrets, cancel).await,
+            Work::Keep(keep) => Box::pin(self.copies.maintain_area(keep, secrets)).await,
+            Work::Claim(claim) => Box::pin(self.copies.claim(claim, secrets)).await,
+            Work::Watch(watch) => self.watches.watch(id, generation, watch, secrets).await,
+            Work::Backup(backup) => self.backups.backup(id, generation, backup, secrets, cancel).await,
             Work::Restore(restore) if restore.copy.cancel => {
-                self.copies.discard(&restore.copy, &secrets).await.map(backup::unfinished)
+                self.copies.discard(&restore.copy, secrets).await.map(backup::unfinished)
             }
-            Work::Restore(restore) => self.backups.restore(id, generation, restore, &secrets, cancel).await,
-            Work::Repository(repository) => self.backups.repository(repository, &secrets, cancel).await,
+            Work::Restore(restore) => self.backups.restore(id, generation, restore, secrets, cancel).await,
+            Work::Repository(repository) => self.backups.repository(repository, secrets, cancel).await,
             Work::Mount(mount) if self.mounts.is_elsewhere(mount) => {
                 self.mounts.mount_elsewhere(id, generation, mount).await
             }
             Work::Mount(mount) if mount.write_targets.iter().any(|target| target.uri.is_engine()) => {
                 self.mounts.mount_engine(id, generation, mount).await
             }
-            Work::Mount(mount) => self.mounts.mount(id, generation, mount, &secrets).await,
+            Work::Mount(mount) => self.mounts.mount(id, generation, mount, secrets).await,
             Work::Serve(serve) if let Some(served) = &serve.cache => {
-                Box::pin(self.copies.serve_cache(id, generation, serve, served, &secrets)).await
+                Box::pin(self.copies.serve_cache(id, generation, serve, served, secrets)).await
             }
-            Work::Serve(serve) => self.copies.serve(id, generation, serve, &secrets).await,
+            Work::Serve(serve) => self.copies.serve(id, generation, serve, secrets).await,
             Work::Load(load) if load.served_by_fluid => self.caches.fluid_load(id, generation, load).await,
             Work::Load(load) => self.caches.load(id, generation, load).await,
             Work::Process(process) => self.jobs.process(id, generation, process).await,
+            // `attempt` has handled paused work already.
             Work::Paused(_) => return Ok(()),
             Work::Leave(_) => self.leave().await,
         };
-        let reported = match done {
-            Ok(report) => self.core.publish(id, generation, report).await.map_err(WorkError::from),
-            Err(error) => Err(error),
-        };
-        reported.map_err(|error| (Some(work), error))
+        let report = done?;
+        self.core.publish(id, generation, report).await.map_err(WorkError::from)
     }
 
     /// Builds the failure report for a piece of work.
@@ -339,6 +341,7 @@ impl Dispatcher {
                 })
             }
             Work::Cache(cache) => {
+                // The report replaces the last one, so it must still say what the cache holds.
                 let held = self.caches.cache_status(&cache.dataset.uid).await.ok().flatten();
                 let held = held.unwrap_or_else(|| CacheReport { root: cache.root.clone(), ..CacheReport::default() });
                 let phase = if problem.retrying { CachePhase::Filling } else { CachePhase::Failed };
@@ -348,6 +351,7 @@ impl Dispatcher {
             Work::Engine(engine) => self.engines.engine_failed(id, engine, problem),
             Work::Migrate(copy) | Work::Restore(RestoreWork { copy, .. }) => {
                 let phase = if problem.retrying { MigratePhase::Copying } else { MigratePhase::Failed };
+                // The work of a cancelled copy is to remove its files, so a final failure leaves them behind.
                 if copy.cancel && !problem.retrying {
                     problem.reason = Reason::NotCleanedUp;
                 }
@@ -372,6 +376,7 @@ impl Dispatcher {
             Work::Remove(_) => Report::Remove(RemoveReport { removed: false, problem: Some(problem) }),
             Work::Keep(_) => Report::Keep(KeepReport { problem: Some(problem), ..KeepReport::default() }),
             Work::Claim(_) => {
+                // A claim is tried again after every failure but a refusal (see `is_polled`), and the report says so.
                 let problem = Problem { retrying: !problem.is_refusal(), ..problem };
                 Report::Claim(ClaimReport { problem: Some(problem), ..ClaimReport::default() })
             }
@@ -433,6 +438,36 @@ impl Dispatcher {
             | Work::Leave(_) => {}
         }
         Ok(())
+    }
+}
+
+/// Counts the `attempts` of a migration or backup that failed because its source changed, and makes the problem final
+/// at the last one. A source that is written all the time would otherwise be read again for ever.
+fn limit_changed_attempts(work: Option<&Work>, problem: &mut Problem, attempts: &mut u32) {
+    let is_migration_or_backup = matches!(work, Some(Work::Migrate(_) | Work::Backup(_)));
+    if problem.retrying && problem.reason == Reason::SourceChanged && is_migration_or_backup {
+        *attempts += 1;
+        if *attempts == CHANGED_ATTEMPTS {
+            problem.retrying = false;
+            problem.message.push_str("; stop writing to the source, or copy a snapshot of it");
+        }
+    }
+}
+
+/// Lengthens the delay before work that [`is_polled`] is tried again, so that expensive attempts are made less often.
+fn slow_down_polling(
+    backoff: &mut Backoff,
+    work: Option<&Work>,
+    problem: &Problem,
+    attempt_took: Duration,
+    failing_since: &mut Option<tokio::time::Instant>,
+) {
+    backoff.raise_to(attempt_took * 10);
+    if matches!(work, Some(Work::Cache(_))) && problem.reason != Reason::NoSpace {
+        // Each attempt lists the source and requests every missing file, and stores charge for those requests. So the
+        // pause grows with the time for which the cache has been failing.
+        let failing_for = failing_since.get_or_insert_with(tokio::time::Instant::now).elapsed();
+        backoff.raise_to((failing_for / 10).min(MAX_CACHE_POLL_DELAY));
     }
 }
 

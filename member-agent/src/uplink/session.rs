@@ -128,6 +128,7 @@ fn profile(report: &AgentReport) -> bytes::Bytes {
 }
 
 impl Session<'_> {
+    /// Handles the hub's messages, and sends heartbeats and reports, until the session ends.
     async fn run(mut self, channel: Channel, mut received: Streaming<HubMessage>) -> Result<Ended, SessionError> {
         let cancel = self.uplink.cancel.clone();
         let mut changes = self.uplink.ledger.report_changes();
@@ -143,6 +144,7 @@ impl Session<'_> {
         tokio::pin!(renewal);
         loop {
             tokio::select! {
+                // Messages come before the timer for silence, so that an agent that was held up does not blame the hub.
                 biased;
                 () = cancel.cancelled() => return Ok(Ended::Stop),
                 message = received.message() => {
@@ -185,6 +187,7 @@ impl Session<'_> {
                     self.send(Outbound::AgentReport(report)).await?;
                 }
                 () = &mut renewal, if self.welcomed.is_some() => {
+                    // A node's session is with its cluster's agent, which cannot renew certificates.
                     let hub = self.uplink.agent.node.is_none().then(|| channel.clone());
                     match renew::renew(self.uplink, hub).await {
                         Ok(()) => return Ok(Ended::Renewed),
@@ -213,6 +216,7 @@ impl Session<'_> {
         sent.map_err(|_| SessionError::Stuck)?.map_err(|_| SessionError::Closed)
     }
 
+    /// Handles one message from the hub. Returns a value only if the message ends the session.
     async fn receive(&mut self, message: HubMessage, channel: &Channel) -> Result<Option<Ended>, SessionError> {
         let welcomed = self.welcomed.is_some();
         match message.message {
@@ -241,9 +245,11 @@ impl Session<'_> {
             },
             // An unknown message type from a newer hub.
             None => {}
+            // The messages above may come at any time. Those below are valid only after the welcome.
             Some(_) if !welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),
             Some(Inbound::Assign(assign)) => self.assign(assign).await?,
-            // Defer unassignment until the hub has recovered.
+            // A hub that was restored from a snapshot may not know of newer work. So keep the work until it has
+            // recovered.
             Some(Inbound::Withdraw(withdraw)) if self.hub_recovering => {
                 self.acknowledge(withdraw.id, withdraw.generation, RECOVERY_REFUSAL.to_owned()).await?;
             }
@@ -251,6 +257,7 @@ impl Session<'_> {
                 if let Some(mentioned) = &mut self.mentioned {
                     mentioned.remove(&withdraw.id);
                 }
+                // The acknowledgement promises that the change is on disk, so the ledger comes first.
                 let (id, generation) = (withdraw.id.clone(), withdraw.generation);
                 self.ledger(move |ledger| ledger.unassign(&id, generation)).await?;
                 self.acknowledge(withdraw.id, withdraw.generation, String::new()).await?;

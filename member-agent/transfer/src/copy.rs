@@ -99,6 +99,7 @@ pub fn copy_between(
     .boxed()
 }
 
+/// Brings the job's journal in line with the state of its target, and then runs a pass unless the copy is complete.
 async fn run(
     mut job: CopyJob,
     ctx: CopyContext,
@@ -108,9 +109,11 @@ async fn run(
 ) -> Result<CopyReport, TransferError> {
     let _running = ctx.journal.lock(&job.id).lock_owned().await;
     let shown = job.target.redacted();
+    // A failed job may have left its files at this target, for a later job to continue from.
     let kept = if job.mode.is_in_place() { None } else { ctx.journal.kept_at(&shown)? };
     if job.dry_run {
         let nothing_there = job.mode == Mode::Create && kept.is_none();
+        // Plan with the failed job's records, so that the files which it has written count as done.
         job.id = kept.unwrap_or(job.id);
         let _listings = listings::RemovedOnDrop { journal: ctx.journal.clone(), job: job.id.clone() };
         return pipeline::run(Run::new(job, ctx, sources, target, buffered), nothing_there).await;
@@ -124,12 +127,14 @@ async fn run(
             ctx.journal.start(&job.id, &checked, job.source_root)?;
         }
     }
+    // A mirror or a check works on a target that is in use. It has no final commit, and so no stage to resume from.
     if job.mode.is_in_place() {
         target.wait_for_pending_calls().await?;
         return pipeline::run(Run::new(job, ctx, sources, target, buffered), false).await;
     }
     // This call also waits for writes that an abandoned run in this process has left unfinished.
     let state = target.target_state().await?;
+    // Take over the unfinished copy in the journal first, or `resume::decide` would refuse a target that exists.
     if (kept.is_some() || job.mode == Mode::Continue) && state == TargetState::Partial {
         if !ctx.journal.has_started(&job.id)? {
             ctx.journal.start(&job.id, &shown, job.source_root)?;

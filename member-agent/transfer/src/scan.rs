@@ -149,6 +149,7 @@ pub fn scan_or_list<'a>(
     .boxed()
 }
 
+/// Does the work of [`scan_or_list`]: lists the sources, completes the entries' metadata, and builds the manifest.
 async fn run(
     mounts: &[OpenMount],
     blocks: BlockStore,
@@ -159,6 +160,7 @@ async fn run(
     let previous = history.listing.as_deref().and_then(Listing::open_kept);
     let (lookups, reads) = (Flow::new(LOOKUPS, End::Store, End::Local), Semaphore::new(CONCURRENT_READS));
     let scanner = Scanner { mounts, previous, copied: history.copied.clone(), lookups, reads };
+    // If the changes since the last scan are known, listing only those is enough.
     if let Some(scan) = Box::pin(scanner.changes(scratch.path(), &history, &blocks)).await? {
         return Ok(Scanned::Complete(scan));
     }
@@ -166,11 +168,13 @@ async fn run(
     let listed = match scanner.lookups.observe(Step::Source, Listing::to_scan_up_to(&file, mounts, stops_after)).await?
     {
         ControlFlow::Continue(listed) => listed,
-        // A store may have listed some objects twice, which leaves fewer rows.
+        // The listing stopped at its limit. Report at least that many files, although it has fewer rows if the store
+        // listed some objects twice.
         ControlFlow::Break(totals) => {
             return Ok(Scanned::Listed(Totals { files: totals.files.max(stops_after.unwrap_or(0)), ..totals }));
         }
     };
+    // A sync is about to read every object, so a request for the metadata of each would be wasted.
     if stops_after.is_some() && mounts.iter().any(asks) {
         let listed = listed.clone();
         if let Some(totals) = blocking(move || totals_if_undescribed(&listed)).await? {
@@ -192,8 +196,10 @@ async fn run(
             }
             Ok(row.entry)
         })?;
+        // A listing has no digests, so a second manifest without them is built to compare listings with.
         let listed_root = has_digests.then(|| described.build(&blocks, |row| Ok(row.entry.without_digest())));
         let manifests = Manifests { root: built.root, listed: listed_root.transpose()?.unwrap_or(built).root };
+        // If only the known digests differ, the sources still hold the current version, and no new one is made.
         let current = history.current.filter(|current| has_same_files(*current, built.root, &blocks));
         let carry = |known: Digests| {
             let last = previous.as_ref().and_then(|kept| kept.kept_as(&known.root.to_string()));

@@ -82,6 +82,7 @@ impl<'a> Supervisor<'a> {
         allowed_folder: Option<&'a Path>,
     ) -> Result<Self, String> {
         let instance = engines.instance(&work.dataset.uid);
+        // A failure is also published in the engine's state, where those who wait for the engine see it.
         let fail = |problem: String| {
             instance.state.send_modify(|state| state.serving = Err(problem.clone()));
             problem
@@ -103,6 +104,7 @@ impl<'a> Supervisor<'a> {
         let unprepared = |error| fail(format!("prepare {}: {error}", directory.0.display()));
         let (identity, prober) = (directory.create().map_err(unprepared)?, Prober::new().map_err(unprepared)?);
         engines.data_changed.send_replace(());
+        // Components outlive the agent, so some may be installed already. None counts as ready before it is probed.
         let installed = |role| Some(ComponentReport { role, revision: directory.revision(role)?, ready: false });
         let report = NodeReport {
             node: node.to_owned(),

@@ -142,6 +142,7 @@ pub fn supervise(folder: &Path) -> io::Result<()> {
 /// Runs the job with retries. Returns `None` if it was interrupted.
 fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> {
     let mut started = runs(folder);
+    // An earlier supervisor has started the last permitted run, and has recorded no result.
     if started > orders.retries {
         let message = "the machine or its agent stopped while it was running: its outcome is unknown";
         return Ok(Some(failed(Reason::Interrupted, message.to_owned())));
@@ -149,6 +150,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
     let until = orders.timeout_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
     let log = File::options().create(true).append(true).open(folder.join(LOG))?;
     let mut begins = 0;
+    // This is called throughout every wait, so it also keeps the log from growing without limit.
     let mut poll_stop = || {
         begins = trim(&log, begins).unwrap_or(begins);
         match Stop::requested(folder) {
@@ -183,7 +185,9 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         started += 1;
+        // Count the run before it starts, so that a crash cannot give the job more runs than it is allowed.
         write(folder, RUNS, &started.to_string())?;
+        // The control group counts the kills of all runs, so only an increase belongs to this run.
         let earlier_kills = oom_kills();
         let status = match once(folder, orders, &log, &mut poll_stop)? {
             Ok(status) => status,
@@ -204,6 +208,7 @@ fn follow(folder: &Path, orders: &JobSpec) -> io::Result<Option<ProcessReport>> 
             return Ok(Some(failed(Reason::ExitCode, message)));
         }
         let again = Instant::now() + backoff.next_delay();
+        // Sleep in short steps, so that a stop request or the deadline also ends the backoff.
         while Instant::now() < again {
             if let Some(stop) = poll_stop() {
                 return Ok(over(stop));

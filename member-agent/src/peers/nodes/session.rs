@@ -222,6 +222,7 @@ impl Session {
         self.leave().await;
     }
 
+    /// Greets a node or pod, sends it all its assignments, and then keeps it up to date until the session ends.
     async fn serve(&mut self, mut inbound: Streaming<v1::AgentMessage>) -> Result<(), Status> {
         let first = tokio::time::timeout(HELLO, inbound.message()).await;
         let Ok(Ok(Some(v1::AgentMessage { message: Some(Inbound::Hello(hello)) }))) = first else {
@@ -236,10 +237,12 @@ impl Session {
         }
         self.features.clone_from(&report.features);
         self.enter(report)?;
+        // Subscribe before anything is sent, so that no change is missed while the first messages go out.
         let mut changes = shared.ledger.changes();
         let mut sharing = shared.sharing.subscribe();
         let mut unmet = shared.workers.as_ref().map(|workers| workers.subscribe_unmet());
         let mut denied = shared.denied.changed();
+        // This makes the loop below send the current denials at once.
         denied.mark_changed();
         let mut machine_questions = shared.machine_questions.subscribe();
         let position = shared.ledger.position();
@@ -256,6 +259,7 @@ impl Session {
         self.send_node_list(&mut sharing).await?;
         let mut reported = Instant::now();
         self.assign(Scope::All).await?;
+        // The node drops every assignment that a full sync has not mentioned, so name those that could not be sent.
         let kept = self.withheld();
         self.publish(Outbound::Synced(v1::Synced { revision: position.cursor, kept })).await?;
         let mut secrets = tokio::time::interval_at(Instant::now() + SECRETS_INTERVAL, SECRETS_INTERVAL);
@@ -275,6 +279,7 @@ impl Session {
                 Ok(()) = changes.changed() => {
                     self.assign(Scope::Changes).await?;
                 }
+                // The cluster's Secrets change without any change to the ledger, so they are polled.
                 _ = secrets.tick(), if shared.kubernetes.is_some() => {
                     self.assign(Scope::All).await?;
                 }
@@ -440,16 +445,21 @@ impl Session {
             }
         }
         for Assignment { id, generation, work, mut secrets, .. } in wanted {
+            // Record the id even if nothing is sent below. The node may have the assignment from an earlier session,
+            // and must then keep it until it is withdrawn.
             self.sent.entry(id.clone()).or_insert((generation, None));
+            // After a restart of this agent, the secret values are missing until the hub has sent them again.
             if secrets.are_lost() {
                 continue;
             }
             let needed = features::needed(&work);
+            // A node that lacks a feature does not get the work. Merging the reports again tells the hub why.
             if features::too_old(&self.node, &self.features, &needed).is_some() {
                 self.sent.insert(id.clone(), (generation, None));
                 self.nodes.remerge_reports(vec![id]).await.map_err(|error| refused(&error))?;
                 continue;
             }
+            // An engine's template holds commands that the node would run, so only the cluster's own is passed on.
             if self.nodes.shared.kubernetes.as_ref().is_some_and(|kubernetes| kubernetes.has_foreign_template(&work)) {
                 continue;
             }

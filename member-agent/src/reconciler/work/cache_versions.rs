@@ -59,6 +59,7 @@ impl CacheTasks {
             on_demand: work.on_demand,
             ..PinnedVersion::default()
         };
+        // The main version is the current one, or the first pinned one if only pinned versions are cached.
         let (first, rest) = match work.versions.split_first() {
             Some(split) if work.only_pinned => split,
             _ => (&current, work.versions.as_slice()),
@@ -78,6 +79,7 @@ impl CacheTasks {
             let is_same = (!version.sources.is_empty() || version.relayed.is_some())
                 && (&version.root, &version.sources, &version.relayed) == (&first.root, &first.sources, &first.relayed);
             let opened = if is_same { Ok(main.sources.clone()) } else { self.backends(work, version, secrets) };
+            // A pinned version whose sources cannot be opened must not fail the others, so its problem is only noted.
             let sources = match opened {
                 Err(WorkError::Problem(problem)) => {
                     problems.insert(version.root.clone(), problem);
@@ -90,6 +92,7 @@ impl CacheTasks {
         }
         self.workers.set_desired(work);
         let mounted = self.volumes.fixed_roots(work);
+        // The manifests are usually here already, so they are fetched from the hub only if the engine misses a block.
         match self.engine.prepare_versions(&main, &others, &mounted).await {
             Err(error) if report::lacks_blocks(&error) => {
                 for request in others.iter().chain([&main]) {

@@ -53,7 +53,10 @@ impl EngineTasks {
         work: &EngineWork,
         secrets: &Secrets,
     ) -> Result<Report, WorkError> {
+        // Two loops run side by side: `supervise` keeps this node's components running and sends their state through
+        // this channel, and `report` publishes it. Either ends only with an error.
         let (own, mut changes) = watch::channel(None);
+        // Adding zero makes the engine's metric appear before the first restart.
         self.core.env.engines.count_restarts(&work.engine, 0);
         let supervise = async {
             let env = &self.core.env;
@@ -72,7 +75,8 @@ impl EngineTasks {
             let (mut topology, mut history) = (self.last_topology(id, work), PodHistory::default());
             let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
             if self.core.env.caches {
-                // Cannot fail: the sender outlives this future.
+                // Wait for this node's first state, so that the first report includes it. This cannot fail, because the
+                // sender outlives this future.
                 let _ = changes.changed().await;
             }
             loop {
@@ -94,6 +98,7 @@ impl EngineTasks {
                 }
                 tokio::select! {
                     _ = changes.changed() => {}
+                    // The other nodes' reports do not wake this loop, so the cluster's agent polls them.
                     () = tokio::time::sleep(MERGE_INTERVAL), if self.core.env.is_cluster_agent => {}
                 }
             }

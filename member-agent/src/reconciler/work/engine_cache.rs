@@ -40,12 +40,15 @@ impl CacheTasks {
         let node = self.engine.usage().await?.into_iter().next().unwrap_or_default();
         let has_objects = engines::holds_objects(&external.engine);
         let is_worker = external.workers.contains(&self.core.env.node);
+        // An on-demand cache and an engine that holds objects load nothing. A node that is not among the chosen workers
+        // has no part to load, and so is ready at once.
         let (mut phase, mut problem) = match (work.on_demand || has_objects, is_worker || external.workers.is_empty()) {
             (true, _) => (CachePhase::OnDemand, None),
             (false, true) => (CachePhase::Filling, None),
             (false, false) => (CachePhase::Ready, None),
         };
         let progress = watch::Sender::default();
+        // The load does not start before it is polled, which the `select!` below does only on a worker that is filling.
         let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
         let (mut state, mut last) = (self.core.env.engines.watch(uid), None);
         loop {

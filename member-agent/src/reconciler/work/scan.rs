@@ -17,7 +17,8 @@ use crate::state::ledger::Secrets;
 use crate::state::{blocks, locate};
 
 impl ScanTasks {
-    /// Without an `assignment`, no listing is saved: the dataset may never exist, or its own scan may be using the file.
+    /// Scans the sources, and uploads the manifest to the hub. Without an `assignment`, no listing is saved: the
+    /// dataset may never exist, or its own scan may be using the listing's file.
     pub(super) async fn scan(
         &self,
         assignment: Option<&str>,
@@ -33,27 +34,8 @@ impl ScanTasks {
         if work.allow_empty {
             mounts = without_empty_prefixes(work, mounts).await;
         }
-        let current = self.core.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
-        // The tags of an engine's files change whenever the engine is mounted again, so a saved listing of them is of
-        // no use.
-        let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
-        let place = |source: &Endpoint| {
-            let metadata = source.options.get("metadata").map(|value| format!(" {value}")).unwrap_or_default();
-            format!("{} {} {}{metadata}", source.path, source.uri, source.server())
-        };
-        let places: Vec<_> = work.sources.iter().map(place).collect();
-        let listing = self.core.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
-        // The saved listing refers to the sources by number. If an empty source was left out above, the numbers no
-        // longer match, so the scan must list everything.
-        let changes = if mounts.len() == work.sources.len() { work.changes.clone() } else { None };
-        let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
-        let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
-        let writer = work.sources.first().map(|source| migrate::mirror_job(&work.dataset, source));
-        let writer = writer.filter(|writer| jobs.contains(writer));
-        let copied = Some(Copied { journal: self.journal.clone(), jobs, writer });
-        let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
-        let digests = if listing.is_some() { Box::pin(self.known_digests(work)).await } else { None };
-        let history = ScanHistory { listing, current, changes, copied, generation: work.generation, digests };
+        let has_all_sources = mounts.len() == work.sources.len();
+        let history = Box::pin(self.history(assignment, work, has_all_sources)).await?;
         // After a failure, check that the sources answer before taking a permit. A scan of an unreachable source would
         // hold the permit for as long as its store retries, and delay other scans.
         if has_failed {
@@ -89,6 +71,7 @@ impl ScanTasks {
                 }));
             }
         };
+        // The report names these blocks only by their roots, so the hub must have them before it gets the report.
         blocks::push(&self.core.link, &self.core.blocks, found.root, &work.dataset.namespace).await?;
         if let Some(carried) = found.carried {
             blocks::push(&self.core.link, &self.core.blocks, carried.root, &work.dataset.namespace).await?;
@@ -110,6 +93,37 @@ impl ScanTasks {
             folders: self.core.find_folders(&work.folders, &work.sources).await?,
             top_mode,
         }))
+    }
+
+    /// Gathers what earlier scans and syncs know about the sources, so that this scan needs fewer requests.
+    async fn history(
+        &self,
+        assignment: Option<&str>,
+        work: &ScanWork,
+        has_all_sources: bool,
+    ) -> Result<ScanHistory, WorkError> {
+        let current = self.core.pulled_all(work.current_root.as_slice(), work.changes.is_some()).await?.pop();
+        // The tags of an engine's files change whenever the engine is mounted again, so a saved listing of them is of
+        // no use.
+        let has_stable_tags = !work.sources.iter().any(|source| source.uri.is_engine());
+        let place = |source: &Endpoint| {
+            let metadata = source.options.get("metadata").map(|value| format!(" {value}")).unwrap_or_default();
+            format!("{} {} {}{metadata}", source.path, source.uri, source.server())
+        };
+        let places: Vec<_> = work.sources.iter().map(place).collect();
+        let listing = self.core.blocks.scan_listing(&format!("{} {}", work.dataset.uid, places.join(" ")))?;
+        // The saved listing refers to the sources by number. If an empty source has been left out, the numbers no
+        // longer match, so the scan must list everything.
+        let changes = if has_all_sources { work.changes.clone() } else { None };
+        let changes = changes.and_then(|(root, prefixes)| Some((root.parse().ok()?, prefixes)));
+        let jobs = self.journal.jobs_beginning_with(&migrate::mirror_jobs(&work.dataset))?;
+        // After a cutover, the source is a former mirror, and the job that wrote it knows its files.
+        let writer = work.sources.first().map(|source| migrate::mirror_job(&work.dataset, source));
+        let writer = writer.filter(|writer| jobs.contains(writer));
+        let copied = Some(Copied { journal: self.journal.clone(), jobs, writer });
+        let listing = (has_stable_tags && assignment.is_some()).then_some(listing);
+        let digests = if listing.is_some() { Box::pin(self.known_digests(work)).await } else { None };
+        Ok(ScanHistory { listing, current, changes, copied, generation: work.generation, digests })
     }
 
     /// Fetches the manifest whose digests the scan can carry over. The scan goes on without it if it is lost.

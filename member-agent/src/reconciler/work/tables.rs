@@ -301,9 +301,11 @@ impl CopyTasks {
         let Metadata { mut logs, others, unlisted } =
             fluvial_runtime::spawn_blocking(find).await.map_err(crashed)??;
         logs.retain(|table| !(table.is_iceberg && work.only_warns_of_tables()));
-        // The first failure stops the other threads.
+        // Dropping a future does not stop its thread. So the guard cancels the remaining threads when this function
+        // returns, as it does at the first failure.
         let cancel = cancel.child_token();
         let _stop = cancel.clone().drop_guard();
+        // Each table is processed on a thread of its own, which needs its own `Tree`.
         let tree = || Tree {
             listing: listing.clone(),
             mounts: mounts.clone(),
@@ -320,6 +322,7 @@ impl CopyTasks {
         };
         let processed: Vec<_> = stream::iter(logs).map(process).buffered(CONCURRENT_TABLES).try_collect().await?;
         let mut warnings = Vec::new();
+        // Other metadata is not rewritten, so warn of the files that still name the dataset's old location.
         if !work.writes_tables()
             && let Some(old) = old_place::spellings(work)
         {

@@ -204,6 +204,7 @@ pub(super) fn write(connection: &mut Connection, changes: &[Change], storage: &S
     Ok(())
 }
 
+/// Writes one change to the ledger's tables.
 fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Result<(), Fault> {
     let execute = |statement: &str, values: &[&dyn rusqlite::ToSql]| {
         connection.prepare_cached(statement)?.execute(values).map(drop)
@@ -220,12 +221,15 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
             let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
             let (needed, generation) = (features::needed(work), stored(*generation));
             let (work, mut secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
+            // If the secret values must stay off the disk, the row there only marks them as lost. An agent that no
+            // longer has them then waits until the hub sends them again.
             if storage.keeps_in_memory(assignment) {
                 execute("REPLACE INTO in_memory.secrets VALUES(?1, ?2)", params![id, secrets])?;
                 secrets = json(id, serde_json::to_string(&Secrets::lost()))?;
             } else {
                 execute("DELETE FROM in_memory.secrets WHERE id = ?1", params![id])?;
             }
+            // Work that needs features goes into the `gated_` tables, which an older agent does not read.
             let (to, from) = if needed.is_empty() {
                 execute(
                     "REPLACE INTO assignments VALUES(?1, ?2, ?3, ?4, ?5)",
@@ -239,6 +243,8 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
                 )?;
                 ("gated_", "")
             };
+            // A new generation may need other features than the last. Its report then moves to the other tables with
+            // it.
             execute(&format!("REPLACE INTO {to}reports SELECT * FROM {from}reports WHERE id = ?1"), params![id])?;
             forget(from, id)?;
         }
@@ -266,6 +272,7 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
         Change::Position(Position { epoch, cursor }) => {
             number(EPOCH, *epoch)?;
             number(CURSOR, *cursor)?;
+            // An older agent advances only `CURSOR`, so a difference later shows that the `gated_` tables are stale.
             number(GATED_CURSOR, *cursor)?;
         }
         Change::NewestEpoch(epoch) => number(NEWEST_EPOCH, *epoch)?,

@@ -54,9 +54,13 @@ impl Succession {
             source: token.claim.source.clone(),
             is_published: true,
         };
+        // The Storage's record of the job's files is current only if the journal says so and the claim still names the
+        // source.
         own.is_published = earlier_jobs.contains(&own) && stored.as_ref().is_some_and(|it| token.has_source_in(it));
 
         let is_same = |it: &Mirror| it.copy == own.copy || (token.claim.is_plain() && it.source == own.source);
+        // Whether the pass inherits the files of every source that has written here, rather than only those of its own.
+        // Without a claim, that needs a take-over, or a source that was itself fetched from this target.
         let replaces = match &stored {
             Some(found) => token.replaces(found),
             None => {
@@ -64,14 +68,15 @@ impl Succession {
                     || (token.location.is_some_and(|it| it.fetched_time.is_some()) && !earlier_jobs.iter().any(is_same))
             }
         };
-        // After a take-over, the job's own rows are those of its former source.
+        // After a take-over, the job's rows in the journal still describe the source that it had before.
         let former_source = earlier_jobs.iter().find(|it| it.job == job.id).map(|it| it.source.clone());
         earlier_jobs.retain(|it| it.job != job.id && (replaces || is_same(it)));
 
         let mut earlier_sources = Vec::new();
         let mut described = None;
         if let Some(found) = stored {
-            // What this agent knows of a source is current, unless another fleet has been here since.
+            // The journal's records of a source are current unless another fleet has written here since, so the
+            // Storage's record of such a source need not be read.
             let is_known = |source: &String| {
                 let is_own = *source == own.source || former_source.as_ref() == Some(source);
                 found.fleet == token.claim.fleet
@@ -80,6 +85,7 @@ impl Succession {
             let is_inherited =
                 |source: &String| (replaces || (token.claim.is_plain() && *source == own.source)) && !is_known(source);
             earlier_sources.extend(found.sources().filter(|it| is_inherited(it)).cloned());
+            // The claim lists the most recent source first, but its files must be entered last to take priority.
             earlier_sources.reverse();
             described = (!token.is_own(&found) && is_inherited(&found.source)).then_some(found);
         }

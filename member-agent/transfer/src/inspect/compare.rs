@@ -54,6 +54,8 @@ pub async fn compare_sources(
         .await;
     };
     let is_in_folder = baseline.is_in_folder;
+    // First judge what the listing alone can show. The remaining files go to `unsure`, which is on disk because there
+    // may be millions.
     let details: Vec<Detail> = mounts.iter().map(|mount| mount.backend.source_detail()).collect();
     let (listed, store, file) = (listing.clone(), blocks.clone(), scratch.path().join("unsure"));
     let (mut changes, unsure) = blocking(move || {
@@ -72,6 +74,7 @@ pub async fn compare_sources(
     if is_in_folder {
         listing.excuse_typed_markers(mounts).await?;
     }
+    // Then read the files in `unsure`, and compare their contents with the baseline.
     let mut after = None;
     loop {
         let page = unsure.page(after.as_ref())?;

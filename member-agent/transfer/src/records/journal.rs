@@ -326,8 +326,8 @@ impl Journal {
     pub(crate) fn record_for(&self, job: &str, operation: &str, done: &[Done]) -> Result<(), TransferError> {
         self.with("record progress", |connection| {
             let transaction = connection.transaction()?;
-            // The tables whose rows a file's record replaces. Most copies of small files have no uploads, so empty
-            // tables are skipped.
+            // A finished file needs its upload, parts and intent no longer. Most copies of small files have no uploads,
+            // so only the tables in which the job has rows get a statement to delete them.
             let mut deletes = Vec::new();
             for table in ["uploads", "parts", "intents"] {
                 if transaction.prepare_cached(&format!("SELECT 1 FROM {table} WHERE job = ?1"))?.exists([job])? {
@@ -335,6 +335,7 @@ impl Journal {
                         .push(transaction.prepare_cached(&format!("DELETE FROM {table} WHERE job = ?1 AND key = ?2"))?);
                 }
             }
+            // A loss is metadata that the target could not keep. While the job has none, there is none to clear either.
             let mut has_losses = transaction.prepare_cached("SELECT 1 FROM losses WHERE job = ?1")?.exists([job])?;
             let mut work = Changes::default();
             for done in done {
@@ -384,6 +385,7 @@ impl Journal {
                     }
                 }
             }
+            // The statements borrow the transaction, which the commit consumes.
             drop(deletes);
             outcomes::add_work(&transaction, job, operation, &work)?;
             transaction.commit()

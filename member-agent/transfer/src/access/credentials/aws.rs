@@ -20,6 +20,7 @@ const TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const MAX_COPIED_BUNDLE: usize = 16 << 10;
 const ADVICE: &str = "give it AWS_ACCESS_KEY_ID, a web identity, a profile in ~/.aws, or a container or instance role";
 
+/// Finds the endpoint, the region and the source of credentials for a location with the S3 API.
 pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["access_key_id"])?;
     let scheme = settings.location.uri.split(':').next().unwrap_or_default();
@@ -27,6 +28,7 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     if vendor.is_some() && settings.is_agent() {
         return Err(Failure::invalid(format!("{scheme}:// takes stored keys, not `credentials=agent`")));
     }
+    // This machine's AWS profiles apply only to a location that uses the agent's own identity.
     let profiles = if settings.is_agent() {
         Profiles::load(&settings.host, settings.option("profile"))?
     } else {
@@ -35,6 +37,7 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     if let Some(path) = profiles.overridden(&settings.host, "ca_bundle") {
         settings.host.trust.add_file(&path).map_err(|why| Failure::refused(why).of("AWS_CA_BUNDLE or `ca_bundle`"))?;
     }
+    // The location's options take priority over the profile, both for the endpoint and for the region.
     let host = &settings.host;
     let given = settings.url("endpoint")?.or(profiles.endpoint(host, "s3")?);
     let own_region = profiles.region(host);
@@ -55,7 +58,8 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     let mut sts = Sts {
         url: settings.url("sts_endpoint")?.or(profiles.endpoint(host, "sts")?),
         region: own_region.unwrap_or_else(|| region.clone()),
-        // A location with stored keys has no profile, and then only its endpoint shows what was asked for.
+        // A location with stored keys has no profile, so only its S3 endpoint shows which variant, such as FIPS, is
+        // wanted.
         variant: endpoints::Variant::of_s3(&endpoint, &region)
             .filter(|_| !settings.is_agent())
             .unwrap_or_else(|| profiles.variant(host, "sts")),
@@ -68,6 +72,7 @@ pub(super) fn resolve(settings: &mut Settings<'_>) -> Result<Resolved, Failure> 
     } else if settings.is_agent() {
         source = Some(agent(host, &profiles, sts.clone())?);
     }
+    // A role is assumed last, with whichever credentials were found above.
     if let Some((base, role)) = settings.role(source.as_ref())? {
         if sts.url.is_none() && !endpoints::is_aws(&endpoint) {
             // MinIO and Ceph serve STS where they serve S3, and their keys mean nothing to AWS.

@@ -199,6 +199,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Lists the entry `name` of `directory`, or records why it is left out. `full` is its path on this machine.
     fn visit(
         &mut self,
         directory: &RelativePath,
@@ -212,9 +213,11 @@ impl<'a> Walk<'a> {
         let is_followed = inner.view.follows_links_within.is_some() && kind.is_some_and(|kind| kind.is_symlink());
         let is_directory = if is_followed { full.is_dir() } else { kind.is_none_or(|kind| kind.is_dir()) };
         let text = below(&name.to_string_lossy());
+        // The filter comes first, so that an excluded entry is neither inspected nor reported for its name.
         if inner.view.selector.skips(&text, is_directory) {
             return Ok(());
         }
+        // A user with limited access to folders must not get protected files, such as the keys of a hub or an agent.
         if !inner.view.folder_access.is_unrestricted()
             && (inner.view.protected.covers(full) || (is_directory && data_dirs::is_data_dir(full)))
         {
@@ -245,6 +248,7 @@ impl<'a> Walk<'a> {
         };
         match inspected {
             Ok((found, metadata)) => self.accept(found, full, &metadata),
+            // The entry was removed after its directory was read.
             Err(TransferError::NotFound { .. }) => Ok(()),
             Err(TransferError::BadEntry { name, why, .. }) => self.unsupported(&text, name, why),
             // Only the name is known. The entry is listed anyway, so that it is not mistaken for deleted.

@@ -96,6 +96,7 @@ impl Failed<'_> {
         self.classify(reply.status.as_u16(), &code[..code.floor_char_boundary(100)], message)
     }
 
+    /// Turns a store's answer into an error, with advice where the cause is known. `given` is the store's error code.
     fn classify(&self, status: u16, given: &str, message: &str) -> TransferError {
         let (op, backend, path, code) = (self.op, self.backend.to_owned(), self.path.to_owned(), given.to_owned());
         let (has_s3_errors, lower) = (self.dialect.has_s3_errors, message.to_ascii_lowercase());
@@ -104,10 +105,12 @@ impl Failed<'_> {
         let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
         let is_about_lock =
             LOCK_CODES.iter().any(|part| given.to_ascii_lowercase().contains(part)) || says(&LOCK_PHRASES);
+        // The order matters. Stores send one status for many causes, so the arms that recognize a code or a message
+        // come before the general arm for their status.
         match (status, given) {
             (_, "ContainerNotFound" | "NoSuchBucket") => self.no_bucket(),
             (404, _) if lower.starts_with("the specified bucket does not exist") => self.no_bucket(),
-            // The store has taken the bucket's name for a key. That must not pass for an empty prefix.
+            // The store has taken the bucket's name for a key. This must not be mistaken for an empty prefix.
             (404, _) | (400, "InvalidUri")
                 if op == "list"
                     && let Some(server) = without_bucket(self.endpoint, self.bucket) =>
@@ -122,7 +125,7 @@ impl Failed<'_> {
             _ if status == 408 || TRANSIENT.contains(&given) => {
                 TransferError::Unreachable { op, backend, why: format!("status {status} {code}") }
             }
-            // Azurite gives the same code for a wrong key, with another message.
+            // The message is checked too, because Azurite gives the same code for a wrong key.
             (_, "AuthorizationFailure") if says(&["not authorized to perform"]) => self.refused(given, NETWORK_RULES),
             _ if status == 401 || CREDENTIALS.contains(&given) => {
                 TransferError::CredentialsRefused { op, backend, code }
@@ -140,7 +143,7 @@ impl Failed<'_> {
             _ if has_s3_errors && says(&["request has expired", "not yet valid", "not valid yet"]) => {
                 self.refused(given, CLOCK)
             }
-            // MinIO needs a key server for AES256 too.
+            // MinIO names KMS even if AES256 was requested, because it needs a key server for any encryption.
             _ if has_s3_errors && says(&["kms is not configured"]) => self.refused(given, NO_ENCRYPTION),
             _ if has_s3_errors && is_about_kms => self.refused(given, KMS),
             _ if has_s3_errors && PATH_STYLE.contains(&given) => self.refused(given, VIRTUAL_HOST),
@@ -160,7 +163,8 @@ impl Failed<'_> {
                 TransferError::Server { op, backend, path, status, code }
             }
             _ if BLOCKED.contains(&given) => self.refused(given, POLICY),
-            // S3 has one code for a missing permission, and the others have many.
+            // S3 calls every missing permission `AccessDenied`, so another code means a policy. Other APIs have many
+            // codes.
             (403, _) if has_s3_errors && !["", "AccessDenied"].contains(&given) => self.refused(given, POLICY),
             (403, _) => TransferError::Denied { op, backend, path, cause: cause_of_denial(given, message) },
             (405, _) if has_s3_errors => TransferError::ReadOnly { op, backend, path },

@@ -137,7 +137,9 @@ impl Objects {
         let stored = &self.client.stored(file, &source.attributes);
         let copying = Copying { client: &self.client, from: &from.client, source: &source.object, key };
         let is_small = self.dialect.s3_api.as_ref().is_some_and(|api| source.object.size <= api.max_copy_bytes);
+        // `Ok(None)` means that no copy has been made yet, so that the next method is tried.
         let mut copied = Ok(None);
+        // Such an ETag depends on the size of the parts, so only a copy in the same parts can reproduce it.
         if let Checksum::Md5OfParts(size) = source.checksum {
             // A CRC is the second choice, because not every store computes one for a copy.
             let has_crc = source.object.crc.is_some();
@@ -173,6 +175,7 @@ impl Objects {
                 .map(|Object { version, crc, .. }| Created { version, crc })
                 .filter(|found| source.is_proven_by(found));
         }
+        // If the CRC has proven this copy, later objects skip the attempt in the same parts.
         if is_second_choice {
             self.prefers_crc.store(copy.is_some(), Ordering::Relaxed);
         }

@@ -200,6 +200,8 @@ impl Live {
                 listing.put(&[row])
             }
         };
+        // Has each table for which the second listing shows a snapshot or a log. For a log, the value is its newest
+        // commit.
         let mut newest = HashMap::new();
         self.for_commits(second, |_, commit| {
             if matches!(commit.role, Role::Snapshot(_) | Role::Log(_)) {
@@ -208,6 +210,7 @@ impl Live {
             }
             Ok(())
         })?;
+        // A commit is settled if the listings are certain to have all the data files that it names.
         let is_settled = |row: &Listed, commit: &Commit| -> Result<bool, TransferError> {
             Ok(match commit.role {
                 Role::Pointer => listing.get(&row.path)?.is_some(),
@@ -218,15 +221,18 @@ impl Live {
                 _ => second.get(&row.path)?.is_some(),
             })
         };
+        // The commits that are not settled. They are left to the next pass.
         let mut deferred = Vec::new();
         for fresh in std::iter::once(second).chain(third) {
             listing.add_report_of(fresh)?;
             for_rows_below(fresh, &self.changed, |row| {
                 let Some(commit) = self.tables.commit(&row) else { return put(row) };
                 if is_settled(&row, &commit)? {
+                    // A pointer keeps its earlier row, because its newest contents may name a deferred commit.
                     return if commit.role == Role::Pointer { Ok(()) } else { put(row) };
                 }
-                // Leaving this commit out of the listing must not make the pass remove the mirror's only commit.
+                // A commit cannot be deferred if the mirror has it already or the table has no other, because the pass
+                // would then remove the mirror's commit. It is reported as changing instead.
                 let is_only = matches!(commit.role, Role::Snapshot(_)) && !newest.contains_key(&commit.table);
                 if last.get(&row.path)?.is_some() && (is_only || self.at_target.get(&row.path)?.is_some()) {
                     let why = "it changed while its table was listed";

@@ -138,9 +138,13 @@ impl Planner<'_> {
     fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass @ Pass { job, journal, .. } = self.pass;
         let (mut at_target, mut wanted) = (scope.rows(&pass.at_target), scope.rows(&pass.listing));
-        // The topmost enclosing paths, if any, that are a file at one end and a directory at the other, that belong to
-        // somebody else, and that the source could not list.
-        let (mut conflict, mut foreign, mut unknown) = (None, None, None);
+        // Entries come in path order, so each of these holds a path for as long as the loop is at or below it.
+        // A path that is a file at one end and a directory at the other.
+        let mut conflict = None;
+        // A path that has been reported as somebody else's, so that its contents need no rows in the report.
+        let mut foreign = None;
+        // A path that the source could not list.
+        let mut unknown = None;
         let has_report = pass.listing.has_report()?;
         let mut retained = Retained::new(pass)?;
         while let Some(there) = at_target.next()? {
@@ -167,45 +171,22 @@ impl Planner<'_> {
                 continue;
             }
             let done = journal.done_file(&job.id, path)?;
+            // Whatever lies in a new copy that nobody shares is Fluvial's. Elsewhere, the journal has to show that.
             let is_ours = done.as_ref().is_some_and(|done| done.entry.is_directory() == is_directory)
                 || !(job.mode.is_in_place() || job.shares_target)
                 || journal.has_intent(&job.id, path)?
                 || verbatim::is_own_marker(pass, &there)?;
-            // A directory that is in the way of a file stays only for the sake of the files in it.
+            // A filter does not protect a directory that is in the way of a file, only the files inside it.
             let is_excluded = !(is_directory && conflict.is_some()) && retained.is_excluded(&there);
             if is_excluded || (is_ours && job.mode.removes_nothing()) {
                 retained.add(&there)?;
                 conflict.iter().try_for_each(|top| pass.report(top, FileReason::Refused, NOT_REMOVED))?;
             } else if is_ours {
-                pass.steps.remove(
-                    &there,
-                    done.as_ref().filter(|done| done.target_tag == there.tag),
-                    conflict.is_some(),
-                )?;
-                if is_directory {
-                    retained.note_removal(path);
-                    if conflict.is_none() {
-                        self.name_if_empty(&pass.at_target, path, FileReason::Removed)?;
-                    }
-                } else {
-                    self.changes.previous_files += 1;
-                    let is_edited = foreign::owner(pass, &there, done.as_ref())? == Owner::Other;
-                    if is_edited && job.mode.is_exact() {
-                        self.in_tables.count_removal(&there, &mut self.changes)?;
-                    } else if is_edited && conflict.is_none() {
-                        // A file that somebody has visibly changed stays. Its step only makes the journal forget it.
-                        pass.report(path, FileReason::Foreign, EDITED)?;
-                    } else {
-                        self.count(&there, FileReason::Removed, "")?;
-                    }
-                }
+                self.remove_own(&there, done.as_ref(), conflict.is_some(), &mut retained)?;
             } else if job.mode.is_exact() && !self.in_tables.is_exempt(&there, conflict.is_some()) {
                 self.in_tables.remove(&there, conflict.is_some(), &mut self.changes)?;
                 if is_directory {
-                    retained.note_removal(path);
-                    if conflict.is_none() {
-                        self.name_if_empty(&pass.at_target, path, FileReason::Removed)?;
-                    }
+                    self.note_directory_removal(path, conflict.is_some(), &mut retained)?;
                 }
             } else if let Some(top) = &conflict {
                 pass.report(top, FileReason::Refused, OBSTRUCTED)?;
@@ -222,6 +203,44 @@ impl Planner<'_> {
             }
         }
         unlisted::plan(pass, &retained, &self.in_tables, &mut self.changes)
+    }
+
+    /// Plans the removal of an entry that Fluvial has put at the target. `done` is its record in the journal, and
+    /// `in_the_way` says that it must go before an entry of the source can be written.
+    fn remove_own(
+        &mut self,
+        there: &Listed,
+        done: Option<&DoneFile>,
+        in_the_way: bool,
+        retained: &mut Retained<'_>,
+    ) -> Result<(), TransferError> {
+        let pass = self.pass;
+        let intact = done.filter(|done| done.target_tag == there.tag);
+        pass.steps.remove(there, intact, in_the_way)?;
+        if there.entry.is_directory() {
+            return self.note_directory_removal(&there.path, in_the_way, retained);
+        }
+        self.changes.previous_files += 1;
+        let is_edited = foreign::owner(pass, there, done)? == Owner::Other;
+        if is_edited && pass.job.mode.is_exact() {
+            self.in_tables.count_removal(there, &mut self.changes)
+        } else if is_edited && !in_the_way {
+            // A file that somebody has visibly changed stays. Its planned removal only makes the journal forget it.
+            pass.report(&there.path, FileReason::Foreign, EDITED)
+        } else {
+            self.count(there, FileReason::Removed, "")
+        }
+    }
+
+    /// Notes a directory's planned removal, which `retained` cancels if an entry inside the directory has to stay.
+    fn note_directory_removal(
+        &self,
+        directory: &RelativePath,
+        in_the_way: bool,
+        retained: &mut Retained<'_>,
+    ) -> Result<(), TransferError> {
+        retained.note_removal(directory);
+        if in_the_way { Ok(()) } else { self.name_if_empty(&self.pass.at_target, directory, FileReason::Removed) }
     }
 
     /// Plans what happens to each entry of the source.
@@ -298,18 +317,19 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether a file or link needs any work.
+    /// Counts a file or link of the source, and returns whether it needs any work. `there` is the target's entry at its
+    /// path, and `done` the journal's record of that entry. `has_failed` says that the listing reports a failure for it.
     fn file(
         &mut self,
         row: &Listed,
         there: Option<Listed>,
         done: Option<DoneFile>,
-        is_bad: bool,
+        has_failed: bool,
     ) -> Result<bool, TransferError> {
         let pass = self.pass;
         let previous = pass.in_previous(&row.path)?;
         self.in_previous += u64::from(previous.is_some());
-        // A kill may have come between a file's write and its record.
+        // An intent counts too, because the process may have been killed between the file's write and its record.
         let is_ours = done.is_some() || (there.is_some() && pass.journal.has_intent(&pass.job.id, &row.path)?);
         self.changes.previous_files += u64::from(is_ours);
         let is_intact = |done: &DoneFile| there.as_ref().is_some_and(|there| there.tag == done.target_tag);
@@ -317,7 +337,7 @@ impl Planner<'_> {
         let same_size = there.as_ref().filter(|there| there.size() == row.size());
         let is_copied = done.as_ref().is_some_and(|done| is_unchanged(done) && is_intact(done));
         let is_in_previous = !pass.job.mode.is_in_place() && previous.as_ref().is_some_and(is_unchanged);
-        if is_bad && !(is_copied || is_in_previous) {
+        if has_failed && !(is_copied || is_in_previous) {
             if pass.listing.reported(&row.path)? == Some(FileReason::Archived) {
                 self.archived(row, there.is_some())?;
             }
@@ -327,13 +347,16 @@ impl Planner<'_> {
                 pass.tally().held_back += 1;
             }
             return Ok(false);
-        } else if is_bad {
+        } else if has_failed {
+            // A copy has this version of the file already, so it does not matter that the source cannot be read.
             pass.listing.clear_report(&row.path)?;
         }
+        // A check by checksums reads only the files whose size or tag shows a change.
         let looks_whole = (pass.job.mode, pass.job.verify) == (Mode::Check, Verify::Checksum)
             && same_size.is_some()
             && previous.as_ref().is_none_or(is_intact);
-        // In a bucket, only its metadata tells a link from a file with the same bytes, and so with the same tag.
+        // A pass that reads everything again can skip links, except in a bucket. There, a link and a file with the same
+        // bytes have the same tag, and differ only in their metadata.
         let may_differ_unseen = matches!(row.entry, Entry::File(_)) || pass.target.keeps_attributes();
         if looks_whole || (is_copied && !(pass.job.rereads() && may_differ_unseen)) {
             self.changes.unchanged += 1;
@@ -341,46 +364,55 @@ impl Planner<'_> {
             pass.meter.reused(1, row.entry.totals().bytes);
             return Ok(false);
         }
-        let is_known =
-            done.as_ref().is_some_and(|done| tag_in(&done.source_tag) == row.tag.0) || row.entry.digest().is_some();
         match same_size {
             _ if is_in_previous => {
                 self.changes.unchanged += 1;
                 self.estimate.take_from_previous(row);
             }
             Some(there) if is_copied || !done.as_ref().is_some_and(is_intact) => {
-                if pass.proving_store(row).is_some() {
-                    self.estimate.transfer(row);
-                } else {
-                    if pass.job.rereads_source || (!is_known && !pass.has_same_checksum(row, there)) {
-                        self.changes.compared_bytes += row.size();
-                        self.estimate.read(row);
-                    }
-                    self.estimate.compare(row);
-                }
-                self.count(row, FileReason::Compared, "the target has a file of this name and size")?;
+                self.count_comparison(row, there, done.as_ref())?;
             }
             _ if there.is_some() || previous.is_some() => self.count(row, FileReason::Changed, "")?,
-            _ => match self.pair(row)? {
-                Some(OldName { path: old, is_likely: true }) => {
-                    self.count(row, FileReason::Renamed, &format!("from {old}"))?
-                }
-                Some(OldName { path: old, is_likely: false }) => {
-                    if pass.proving_store(row).is_none() {
-                        self.estimate.read(row);
-                        self.changes.compared_bytes += row.size();
-                    }
-                    self.estimate.reuse(row);
-                    self.count(
-                        row,
-                        FileReason::Compared,
-                        &format!("it may be {old} renamed, which is removed otherwise"),
-                    )?;
-                }
-                None => self.count(row, FileReason::Added, "")?,
-            },
+            _ => self.count_new_path(row)?,
         }
         there.map_or(Ok(()), |there| self.overwrite(row, &there, done.as_ref())).map(|()| true)
+    }
+
+    /// Counts a file that the target may have already as `there`, and estimates the cost of finding that out.
+    fn count_comparison(&mut self, row: &Listed, there: &Listed, done: Option<&DoneFile>) -> Result<(), TransferError> {
+        let pass = self.pass;
+        if pass.proving_store(row).is_some() {
+            self.estimate.transfer(row);
+        } else {
+            let is_known =
+                done.is_some_and(|done| tag_in(&done.source_tag) == row.tag.0) || row.entry.digest().is_some();
+            // The source need not be read if its contents are known, or if both ends list the same checksum.
+            if pass.job.rereads_source || (!is_known && !pass.has_same_checksum(row, there)) {
+                self.changes.compared_bytes += row.size();
+                self.estimate.read(row);
+            }
+            self.estimate.compare(row);
+        }
+        self.count(row, FileReason::Compared, "the target has a file of this name and size")
+    }
+
+    /// Counts a file whose path the target lacks. It is either new, or a file of the target under a new name.
+    fn count_new_path(&mut self, row: &Listed) -> Result<(), TransferError> {
+        match self.pair(row)? {
+            Some(OldName { path: old, is_likely: true }) => {
+                self.count(row, FileReason::Renamed, &format!("from {old}"))
+            }
+            // Only the sizes match, so the contents have to be compared before the file can be renamed.
+            Some(OldName { path: old, is_likely: false }) => {
+                if self.pass.proving_store(row).is_none() {
+                    self.estimate.read(row);
+                    self.changes.compared_bytes += row.size();
+                }
+                self.estimate.reuse(row);
+                self.count(row, FileReason::Compared, &format!("it may be {old} renamed, which is removed otherwise"))
+            }
+            None => self.count(row, FileReason::Added, ""),
+        }
     }
 
     /// Counts an archived object. One that is to be restored counts as a transfer too, so that prices and limits cover it.

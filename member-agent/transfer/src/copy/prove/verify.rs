@@ -103,6 +103,8 @@ fn compare(
         }
     };
     let (mut missing, mut extra, mut different) = (Vec::new(), Vec::new(), Vec::new());
+    // Handles a difference that the report does not explain yet. A new copy collects it, and fails at the end. A target
+    // that is in use gets a row in the report instead, because others may write to it.
     let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
         if listing
             .reported(&path)?
@@ -127,10 +129,12 @@ fn compare(
         // In an object store, a directory does not exist if all of its files were left out.
         if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, FileReason::Missing) }
     };
+    // The target's listing, the source's listing and the journal are all in path order, and are read side by side.
     let (mut found, mut wanted, mut recorded) =
         (scope.rows(at_target), scope.rows(listing), journal.done_files(&job.id, scope));
     while let Some(there) = found.next()? {
         let row = wanted.seek_past(&there.path, &mut not_found)?;
+        // A record counts only while the target still has the entry that was written.
         let done = recorded.seek(&there.path)?.filter(|done| {
             if done.entry.is_directory() { there.entry.is_directory() } else { done.target_tag == there.tag }
         });
@@ -140,7 +144,8 @@ fn compare(
             _ => check_again(&there.path),
         }
         match done {
-            // No manifest has a raw key. A marker that the source does not list may stand for one of its directories.
+            // Manifests hold no raw keys. A marker that the source lacks is no difference either, because it may stand
+            // for one of the source's directories.
             Some(_) if raw_keys::is_raw(&there.path) => {}
             None if row.is_none() && raw_keys::marked_directory(&there.path).is_some() => {}
             Some(done) if row.is_some() || !is_complete => {

@@ -94,9 +94,10 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
     let owner = foreign::before_write(pass, &row, &candidates).await?;
     let mut outcome =
         Box::pin(writer.attempt(&row, &candidates)).await.map_err(|error| writer.unless_in_doubt(&row, error));
+    // While the source is still being listed, a file gets only one attempt. The planned writes take over a failure.
     if let Some(ahead) = &writer.ahead {
         match outcome {
-            // A lost node may still write the file, which the planned writes could not know.
+            // A lost node may still write this file. Report that now, because the planned writes would not know of it.
             Err(FileError::Skipped(reason @ FileReason::Changing, why)) => {
                 pass.steps.hand_back(&row.path)?;
                 return pass.report(&row.path, reason, &why);
@@ -105,18 +106,21 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
             Err(error) => return leave_to_plan(pass, ahead, &row.path, error),
         }
     }
+    // A table's commit must be copied as it was listed, because a newer one may name files that this pass lacks.
     if matches!(outcome, Err(FileError::Changed))
         && pass.job.source_root.is_none()
         && pass.tables.commit(&row).is_some()
     {
         outcome = Box::pin(writer.attempt_pinned(&row, &candidates)).await;
     }
+    // Any other file that has changed is copied as it is now, unless the job must copy a given version.
     let attempts = if row.size() > pass.part_size(row.size()) { ATTEMPTS_IN_PARTS } else { ATTEMPTS_WHOLE };
     for attempt in 1..attempts {
         if !matches!(outcome, Err(FileError::Changed)) || pass.job.source_root.is_some() {
             break;
         }
         writer.give_up_any(&row.path).await?;
+        // The pause is random, so that the attempts do not fall into step with a program that writes regularly.
         tokio::time::sleep(Duration::from_millis(rand::random_range(0..10)) * attempt).await;
         outcome = Box::pin(writer.attempt_current(&mut row, &candidates)).await;
         if outcome.is_ok() && pass.detail(&row) == Detail::Full {
@@ -125,6 +129,7 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
             pass.journal.forget_source_tag(&pass.job.id, &row.path)?;
         }
     }
+    // A file that keeps growing may be a log, of which the part that has been written so far can be copied.
     if matches!(outcome, Err(FileError::Changed)) && row.size() > listed_size && pass.detail(&row) == Detail::Full {
         writer.give_up_any(&row.path).await?;
         outcome = Box::pin(writer.attempt_appended(&mut row, &candidates)).await;
@@ -144,28 +149,36 @@ async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), Transfe
                 pass.report_refusal(&row.path, error).await?;
             }
         }
-        Err(_) if pass.job.mode == Mode::Check => match &candidates.there {
-            Some(_) => pass.report(&row.path, FileReason::Different, "its contents differ")?,
-            None => pass.report(&row.path, FileReason::Missing, "it is missing")?,
-        },
-        Err(_) if pass.job.mode.reports_lost() => {
-            pass.report(&row.path, FileReason::Lost, "its contents are not those of this version")?;
-        }
-        Err(_) if pass.job.source_root.is_some() => {
-            return Err(TransferError::SourceDiffers { paths: vec![row.path] });
-        }
-        Err(_) => {
-            let may_skip = pass.job.mode.rules().is_some_and(|rules| rules.skips_busy)
-                && pass.tables.around(&row.path).next().is_none();
-            let reason = if may_skip { FileReason::Busy } else { FileReason::Changing };
-            pass.report(&row.path, reason, "it changed during every attempt to read it")?;
-        }
+        Err(_) => report_not_copied(pass, &row, &candidates)?,
     }
+    // The file has failed. If it was renamed at the source, the target's only copy has the old name and must stay.
     writer.give_up_failed(&row.path).await?;
     if pass.job.mode.is_in_place() && pass.steps.keep_old_name(&row.path)? {
         pass.tally().held_back += 1;
     }
     Ok(())
+}
+
+/// Reports a file whose listed version could not be read from the source. That fails a pass which must copy a given
+/// version, unless the pass is a check or is to report lost files.
+fn report_not_copied(pass: &Pass, row: &Listed, candidates: &Candidates) -> Result<(), TransferError> {
+    if pass.job.mode == Mode::Check {
+        return match &candidates.there {
+            Some(_) => pass.report(&row.path, FileReason::Different, "its contents differ"),
+            None => pass.report(&row.path, FileReason::Missing, "it is missing"),
+        };
+    }
+    if pass.job.mode.reports_lost() {
+        return pass.report(&row.path, FileReason::Lost, "its contents are not those of this version");
+    }
+    if pass.job.source_root.is_some() {
+        return Err(TransferError::SourceDiffers { paths: vec![row.path.clone()] });
+    }
+    // A file of a table is never skipped, because the table's commits may name it.
+    let may_skip =
+        pass.job.mode.rules().is_some_and(|rules| rules.skips_busy) && pass.tables.around(&row.path).next().is_none();
+    let reason = if may_skip { FileReason::Busy } else { FileReason::Changing };
+    pass.report(&row.path, reason, "it changed during every attempt to read it")
 }
 
 /// Hands back a file that could not be written ahead. What its failure means may depend on the whole listing, for example

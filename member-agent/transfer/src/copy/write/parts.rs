@@ -40,6 +40,7 @@ impl Writer {
         }
     }
 
+    /// Writes the parts that the file's upload lacks, completes the upload, and verifies and records the file.
     async fn in_parts(
         self: &Arc<Self>,
         row: &Listed,
@@ -50,15 +51,7 @@ impl Writer {
         let part_size = self.upload_part_size(row, file.size)?;
         let count = usize::try_from(file.size.div_ceil(part_size)).unwrap_or(usize::MAX);
         let (upload, known, already_complete) = self.open_upload(row, file, attributes, (count, part_size)).await?;
-        let mut parts: Vec<Option<DonePart>> = vec![None; count];
-        for part in known {
-            let number = part.number as usize;
-            let length = part_length(file.size, part_size, number);
-            if let Some(slot) = parts.get_mut(number) {
-                self.pass.meter.part_reused(length);
-                *slot = Some(part);
-            }
-        }
+        let mut parts = self.reuse_parts(known, count, file.size, part_size);
         let missing: Vec<usize> = (0..count).filter(|number| parts[*number].is_none()).collect();
         for together in missing.chunks(if self.pass.target.part_limits().in_order { 1 } else { usize::MAX }) {
             let copied = self.pass.for_parts(together.to_vec(), self.pass.flow.turn().await, |number| {
@@ -80,6 +73,8 @@ impl Writer {
         }
         let parts: Vec<DonePart> = parts.into_iter().flatten().collect();
         let values: Arc<Vec<ChainingValue>> = Arc::new(parts.iter().map(|part| part.value).collect());
+        // The hashes of the parts combine into the file's digest, so the parts of earlier attempts are not read from
+        // the source again. It is checked before the completion, which replaces the target's file.
         let digest = merge(file.size, part_size, &values);
         if row.entry.digest().is_some_and(|expected| expected != digest) {
             return Err(FileError::Changed);
@@ -92,6 +87,7 @@ impl Writer {
                 let written =
                     self.pass.to_write(row, file, attributes, self.pass.at_target.get(&row.path)?.as_ref()).await?;
                 let completed = self.pass.target.complete(&row.path, &upload, &written, &receipts).await;
+                // The caller starts the file again after this error, so its bytes must not stay counted as done.
                 if completed.as_ref().is_err_and(TransferError::lost_part) {
                     self.give_up(&row.path, &upload).await?;
                     self.pass.meter.subtract_done(file.size);
@@ -99,17 +95,17 @@ impl Writer {
                 completed?
             }
         };
-        let mut again: Vec<usize> = (0..count).collect();
+        let mut read_back: Vec<usize> = (0..count).collect();
         if self.pass.trusts(checked) {
             // Parts that an earlier run wrote into a directory are read back, because anybody may have changed the
             // unfinished file since.
-            again.retain(|number| !self.target_is_store() && missing.binary_search(number).is_err());
+            read_back.retain(|number| !self.target_is_store() && missing.binary_search(number).is_err());
         } else {
             self.pass.bypass_page_cache(&row.path).await?;
         }
         let same = self
             .pass
-            .for_parts(again, None, |number| {
+            .for_parts(read_back, None, |number| {
                 let writer = self.clone();
                 let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
                 let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
@@ -123,6 +119,21 @@ impl Writer {
         }
         self.report_dropped(row, attributes).await?;
         Ok(self.done(row, Entry::File(File { digest: Some(digest), ..*file }), target_tag).await?)
+    }
+
+    /// Returns a slot for each of a file's `count` parts, filled for the `known` parts that an earlier attempt has
+    /// written. Those parts count as progress.
+    fn reuse_parts(&self, known: Vec<DonePart>, count: usize, size: u64, part_size: u64) -> Vec<Option<DonePart>> {
+        let mut parts: Vec<Option<DonePart>> = vec![None; count];
+        for part in known {
+            let number = part.number as usize;
+            let length = part_length(size, part_size, number);
+            if let Some(slot) = parts.get_mut(number) {
+                self.pass.meter.part_reused(length);
+                *slot = Some(part);
+            }
+        }
+        parts
     }
 
     /// Returns the part size of the file's unfinished upload, or else the size that suits the target now. It is chosen

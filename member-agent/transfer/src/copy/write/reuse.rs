@@ -313,10 +313,12 @@ impl Writer {
         holds_memory: bool,
     ) -> Result<bool, FileError> {
         let equal = if candidates.there_digest.get() == Some(&file.digest) { candidates.there.as_ref() } else { None };
+        // Find a file of the target that has the right contents: the one at this path, or one that is to be removed.
         let from = match (equal, file.digest) {
             (Some(there), _) if !self.needs_new_metadata(row, file, attributes, candidates).await? => {
                 return self.keep_file(row, file, attributes, there).await;
             }
+            // Renaming an object to its own name writes it again with the new metadata.
             (Some(there), _) => Some(there.clone()),
             (None, Some(digest)) if candidates.old_name.is_some() => self
                 .pass
@@ -328,13 +330,15 @@ impl Writer {
             (None, _) => None,
         };
         let Some(from) = from else { return Ok(false) };
+        // A kept version may still need the file under its old name.
         if equal.is_none() {
             self.pass.set_aside(&from.path, None, Method::Copy).await?;
         }
         // A table needs the old name until its commits have changed. Only an object store's rename, which copies the
         // object, leaves the old name in place.
         let is_in_table = equal.is_none() && self.pass.tables.around(&from.path).next().is_some();
-        // A file of a given version may be in no source any more.
+        // If a given version is copied, no source may have the file any more, and its attributes are then used as they
+        // are.
         let typed =
             self.pass.sources.get(row.mount).map(|mount| mount.backend.attributes_to_write(&row.path, attributes));
         let moved = self.pass.to_write(row, file, attributes, Some(&from)).await?;

@@ -49,6 +49,7 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             Event::Start(start) => start,
             Event::End(end) if end.local_name().into_inner() == root => break,
             Event::Empty(empty) if empty.local_name().into_inner() == root => break,
+            // Each field is read below together with its end tag, so any other end tag closes an object's element.
             Event::End(_) if object.key.is_empty() => return None,
             Event::End(_) => {
                 if is_restored {
@@ -90,6 +91,7 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             "RestoreStatus" => is_restored = raw.contains("<IsRestoreInProgress>false<"),
             "RestoreInfo" => is_restored = text.contains(RESTORED),
             "VersionId" => object.version_id = text.into_owned(),
+            // Only a listing of versions has this field.
             "IsLatest" => is_left_out = text == "true",
             "IsTruncated" => listing.is_truncated = Some(!matches!(text.trim(), "false" | "0")),
             "NextContinuationToken" => listing.token = text.into_owned(),
@@ -99,6 +101,7 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
             _ => {}
         }
     }
+    // Keys are decoded last, because `EncodingType` may come after them in the document.
     for Object { key, .. } in listing.objects.iter_mut().filter(|it| is_encoded && it.key.contains(['+', '%'])) {
         // AWS and MinIO write a space as `+`.
         if let Ok(decoded) = percent_decode_str(&key.replace('+', " ")).decode_utf8() {
@@ -140,6 +143,8 @@ pub(in crate::backend::objects) async fn page(
 ) -> Result<Page, TransferError> {
     let api = client.dialect.s3_api();
     let marker = if token.is_empty() { Some(after.as_str()) } else { token.strip_prefix(MARKER) };
+    // The request is repeated if its answer shows that the store lacks a feature. The client remembers that for later
+    // pages.
     loop {
         let marker = if client.lists_by_markers.load(Ordering::Relaxed) { marker } else { None };
         let request = client.request("list", Method::GET, "");
@@ -171,11 +176,13 @@ pub(in crate::backend::objects) async fn page(
         let no_token = || request.malformed("a truncated list and no token");
         let next = match listing.is_truncated {
             Some(false) => String::new(),
+            // S3 names the next marker only in listings with a delimiter. Otherwise the last key is the marker.
             Some(true) if marker.is_some() => {
                 let last = || listing.objects.iter().map(|object| &object.key).max();
                 let next = Some(&listing.marker).filter(|next| !next.is_empty()).or_else(last);
                 format!("{MARKER}{}", next.ok_or_else(no_token)?)
             }
+            // The store may know only the first version of the listing API, which pages by markers.
             Some(true) if listing.token.is_empty() => {
                 if !token.is_empty() || !api.may_list_by_markers {
                     return Err(no_token());
@@ -185,6 +192,7 @@ pub(in crate::backend::objects) async fn page(
             }
             _ => listing.token,
         };
+        // A store that ignores the token would otherwise be listed for ever.
         if !next.is_empty() && next == *token {
             return Err(request.malformed("the same page again"));
         }
