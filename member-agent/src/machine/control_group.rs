@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// A v1 `cpuset` cgroup accepts no processes until these are set. They are copied from the parent.
+/// The files that a v1 `cpuset` cgroup needs filled before it accepts processes. Their values are copied from its
+/// parent.
 const NEEDED: [&str; 2] = ["cpuset.cpus", "cpuset.mems"];
 /// CPU quota period, in microseconds.
 const PERIOD: u64 = 100_000;

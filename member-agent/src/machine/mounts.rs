@@ -281,8 +281,8 @@ impl Mounts {
         self.entries().get(id)?.slot.shown()
     }
 
-    /// Why a job's mount could not read a file, if that has happened. The last name of its `directory` is unique, and is
-    /// the same in the resolved path.
+    /// Why a job's mount could not read a file, if that has happened. The mount is found by the last component of
+    /// `directory`, which is unique and does not change when links are resolved.
     pub(crate) fn why_unreadable(&self, directory: &Path) -> Option<String> {
         let entries = self.entries();
         let entry = entries.values().find(|entry| entry.slot.directory.file_name() == directory.file_name())?;
@@ -397,7 +397,7 @@ impl Mounts {
         // Remove the staging directory only if it is empty. Otherwise it records a killed process's unfinished upload,
         // which the next process aborts.
         let _ = std::fs::remove_dir(self.staging(id).directory);
-        // The mount point stays in place; if it was created for the mount, it is empty.
+        // The mount point is not removed. If it was created for this mount, it stays as an empty directory.
         Ok(())
     }
 

@@ -147,7 +147,7 @@ impl Processes {
         while !is_alive(folder)? && child.try_wait()?.is_none() && Instant::now() < late {
             std::thread::sleep(POLL_INTERVAL);
         }
-        // Reap the child.
+        // Wait for the child on a thread of its own, so that it does not remain as a zombie when it exits.
         std::thread::spawn(move || child.wait());
         Ok(())
     }
@@ -158,7 +158,7 @@ impl Processes {
     /// On disk errors.
     pub fn pause(&self, work: &ProcessWork) -> io::Result<()> {
         let folder = self.of(&work.operation);
-        // A job that has not started needs no pausing.
+        // A job without a directory has not started, and needs no pausing.
         if folder.exists() { write(&folder, PAUSE, "") } else { Ok(()) }
     }
 
@@ -179,7 +179,7 @@ impl Processes {
         if let Ok(orders) = JobSpec::of(work, None) {
             control_group::remove(Path::new(GROUPS), &group(&folder));
             control_group::remove(Path::new(GROUPS), &supervise::supervisor_group(&folder));
-            // The mount point of the job's home directory.
+            // Also remove the mount point of the job's home directory.
             let _ = fs::remove_dir(orders.own);
         }
         fs::remove_dir_all(&folder)

@@ -438,8 +438,8 @@ impl Volumes {
         self.shared.failed_reads.subscribe()
     }
 
-    /// Watches the holds that writable volumes have confirmed. A volume appears here before it reads its assignment, so
-    /// that no hold counts as confirmed without it.
+    /// Watches which holds (requests to stop writing) the writable volumes have confirmed. A volume is listed before it
+    /// reads its assignment, so that no hold counts as confirmed while that volume may still write.
     #[must_use]
     pub fn holds(&self) -> watch::Receiver<VolumeHolds> {
         self.shared.holds.subscribe()

@@ -115,7 +115,7 @@ impl Endpoint {
         });
         let mut http = hyper::server::conn::http1::Builder::new();
         let connection = http.keep_alive(false).max_buf_size(MAX_HEAD).serve_connection(TokioIo::new(stream), service);
-        // The scraper reports its own failures.
+        // Errors are ignored, because the scraper reports its own failures.
         let _ = tokio::time::timeout(TIMEOUT, connection).await;
     }
 

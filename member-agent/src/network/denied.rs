@@ -43,7 +43,7 @@ impl Denials {
                 .value;
             list.replace(fluvial_certs::Denied { identities, ..fluvial_certs::Denied::default() });
         }
-        // Starts at 1, because 0 means not loaded yet.
+        // The counter starts at 1, because 0 means that the list has not been loaded yet.
         Ok(Self { file: Arc::new(file), list: Arc::new(list), changed: watch::Sender::new(1) })
     }
 
@@ -85,7 +85,7 @@ impl Denials {
         self.list.replace(new);
         self.changed.send_modify(|changes| *changes += 1);
         if let Err(error) = files::write_public(&self.file, &text) {
-            // The denials still apply until exit, and the hub resends them.
+            // A failure is only logged: the denials apply until the agent exits, and the hub sends them again.
             tracing::error!(error = &error as &dyn std::error::Error, "failed to save denied identities");
         }
     }

@@ -44,7 +44,7 @@ impl Proxy {
     fn route(&self, address: &str) -> Option<Intercept> {
         let uri: Uri = format!("https://{address}").parse().ok()?;
         let url = self.0.for_tunnel(uri.host()?, uri.port_u16().unwrap_or(443))?;
-        // The library only separates the proxy's address from its credentials.
+        // The proxy has been chosen already. The `Matcher` is used only to split its URL into address and credentials.
         Matcher::builder().https(url).build().intercept(&uri)
     }
 

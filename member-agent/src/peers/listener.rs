@@ -44,7 +44,7 @@ use crate::peers::relay::reverse::{CONNECTIONS, ReverseConnections};
 const INITIAL_DIAL_DELAY: Duration = Duration::from_millis(100);
 /// Maximum redial backoff: one TLS handshake per ten seconds when no connection is needed.
 const MAX_DIAL_DELAY: Duration = Duration::from_secs(10);
-/// Connection limit: each node of the cluster, twice while it reconnects, plus some peers.
+/// The most connections at once. Each node of the cluster needs one, or two while it reconnects. Peers add more.
 const MAX_CONNECTIONS: usize = 1024;
 /// Concurrent requests per connection. Each buffers at most two 1 MiB chunks.
 const STREAMS: u32 = 64;
@@ -290,8 +290,9 @@ async fn join_splices(dialler: &Dialler, handler: &AgentHandler, cluster: &str, 
     }
 }
 
-/// Dials out for a reader that may not reach this agent's port: to its `address` unless that is empty, and with
-/// `through_hub` to a hub. Dropping the future closes these connections.
+/// Opens connections for the agent of the cluster `reader`, which may be unable to reach this agent's port. It dials
+/// `address` unless that is empty, and also dials a hub if `through_hub` is set. Dropping the future closes the
+/// connections.
 pub(crate) async fn dial_for_reader(
     dialler: &Dialler,
     handler: &AgentHandler,

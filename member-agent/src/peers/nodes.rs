@@ -518,8 +518,8 @@ fn writers_of(stored: &StoredReport) -> Option<&VolumeWriters> {
 }
 
 impl Table {
-    /// Merges the confirmations of a hold. The hold counts as confirmed once this machine, every node in `nodes` and
-    /// every connected node have confirmed it.
+    /// Merges the confirmations of a hold, which is a request to stop writing. The hold counts as confirmed once this
+    /// machine, every node in `nodes` and every connected node have confirmed it.
     fn merge_writers(&self, id: &str, hold: Option<&String>, mut nodes: BTreeSet<String>) -> VolumeWriters {
         nodes.extend(self.nodes.keys().cloned());
         let held_by = |node: &str| writers_of(self.nodes.get(node)?.reports.get(id)?)?.held.as_ref();

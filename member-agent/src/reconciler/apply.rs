@@ -135,7 +135,7 @@ impl Runner {
         let (task, outcome) = match joined {
             Ok((task, outcome)) => (task, outcome),
             Err(error) => {
-                // A panic would recur, so do not retry at this generation.
+                // The same work would panic again, so it is not retried at this generation.
                 tracing::error!(%error, "a work task panicked");
                 (error.id(), Outcome::Settled)
             }

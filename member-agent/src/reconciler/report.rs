@@ -173,7 +173,7 @@ impl From<ledger::Error> for WorkError {
     fn from(error: ledger::Error) -> Self {
         match &error {
             ledger::Error::Ending { .. } => Self::Cancelled,
-            // Retry: disk space may be freed, and nothing was lost.
+            // The work is retried, because disk space may be freed and nothing has been lost.
             _ => Self::new(Reason::Internal, &error, true),
         }
     }

@@ -20,7 +20,7 @@ use crate::machine::volumes::Error;
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Unmounts any Fluvial mounts at `folder`, then runs `how`.
+/// Unmounts any Fluvial mounts at `folder`, and then calls `how` with that folder on a blocking thread.
 async fn change(folder: &Path, how: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) -> Result<(), Error> {
     let owned = folder.to_owned();
     let done = fluvial_runtime::spawn_blocking(move || {

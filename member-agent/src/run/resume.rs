@@ -7,7 +7,7 @@ use fluvial_model::protocol::desired::Work;
 
 use crate::state::ledger::{Entry, Ledger};
 
-/// How long the other work waits for the hub's cancellations.
+/// How long the reconciler's start waits for the hub to cancel the migrations of [`Resume::AfterCancelling`].
 const CANCELLATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When the reconciler starts. The agent answers the hub's questions in any case.
@@ -15,7 +15,7 @@ const CANCELLATION_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Resume {
     #[default]
     AtOnce,
-    /// When the ledger knows that the migrations with these uids are cancelled, so that they copy no further file.
+    /// Once the ledger shows that the migrations with these uids are cancelled, so that they copy no further file.
     AfterCancelling(BTreeSet<String>),
     Never,
 }

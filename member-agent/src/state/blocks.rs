@@ -162,7 +162,8 @@ async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace
         let (store, namespace) = (blocks.clone(), namespace.to_owned());
         let read = move || {
             let (mut batch, mut bytes) = (Vec::new(), 0);
-            // Discovered top-down, sent bottom-up, so an interrupted push leaves mostly complete subtrees.
+            // The blocks were found from the top down, and are sent from the bottom up. An interrupted push then leaves
+            // mostly complete subtrees, which the next push skips.
             while batch.len() < BLOCKS_PER_CALL
                 && bytes < BYTES_PER_CALL
                 && let Some(hash) = lacking.pop()

@@ -198,7 +198,8 @@ impl DataDir {
         if found != expected {
             return Err(Error::OtherIdentity { found: found.path(), expected: expected.path() });
         }
-        // Roots first: during a rotation the new roots include the old one, so either certificate verifies.
+        // Write the CA certificates first. During a rotation the new ones include the old CA, so they verify both the
+        // old and the new certificate.
         files::write_public(&self.file("ca.pem"), ca).map_err(Error::File)?;
         files::write_public(&self.file("cert.pem"), certificate).map_err(Error::File)?;
         Ok(bundle)

@@ -374,7 +374,7 @@ impl Ledger {
     }
 
     /// Returns up to `limit` reports that the hub has not stored. The assignments in `busy` are skipped, and the
-    /// namespaces with the fewest of them come first.
+    /// namespaces with the fewest busy assignments come first.
     #[must_use]
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
         let held = self.state();

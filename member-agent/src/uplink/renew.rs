@@ -41,8 +41,8 @@ pub(super) fn schedule(uplink: &Uplink, jitter: f64) -> Result<Schedule, Renewal
     Ok(Schedule { due_in, retry_delay })
 }
 
-/// Whether the certificate was issued while a clock was ahead. If it was not valid yet even when it arrived, this
-/// machine's clock is behind the hub's, and another certificate would be no better.
+/// Whether the certificate is not valid yet because a clock was ahead when it was issued, so that a new one would help.
+/// That is not so if it was already invalid on arrival: this machine's clock is then behind the hub's.
 fn is_from_the_future(uplink: &Uplink, leaf: &Verified) -> bool {
     Timestamp::now() < leaf.not_before && !uplink.is_behind_hub.load(Ordering::Relaxed)
 }

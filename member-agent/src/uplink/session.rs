@@ -41,7 +41,7 @@ const OUTBOUND: usize = 64;
 const REPORTS: usize = 32;
 /// Timeout after which an unacknowledged report is resent.
 const REPORT_RESEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum concurrent queries: 8 × 1 MiB.
+/// The most queries that are answered at once. Each reply takes up to 1 MiB of memory.
 const MAX_CONCURRENT_QUERIES: usize = 8;
 /// Maximum queued queries: as many as a hub sends without waiting for replies.
 const MAX_QUEUED_QUERIES: usize = 64;
@@ -243,7 +243,7 @@ impl Session<'_> {
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "the list of nodes cannot be read"),
             },
-            // An unknown message type from a newer hub.
+            // This is a type of message that only a newer hub knows.
             None => {}
             // The messages above may come at any time. Those below are valid only after the welcome.
             Some(_) if !welcomed => return Err(SessionError::Protocol("the hub did not begin with a welcome")),

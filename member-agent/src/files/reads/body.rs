@@ -111,7 +111,8 @@ impl Chunks {
         let data = finish(read, &self.reader).await?;
         let offset = self.sent;
         self.sent += data.len() as u64;
-        // The cache checks its complete files itself. They are hashed here only from the first chunk that it lacked.
+        // The cache verifies its complete files itself. So hashing starts only once a chunk has come from elsewhere,
+        // and must then catch up on the earlier chunks.
         if let Some((digest, hasher)) = &mut self.check
             && !self.reader.is_checked()
         {

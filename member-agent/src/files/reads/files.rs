@@ -355,7 +355,7 @@ impl View {
         if self.files.intact_files.get(&key).is_some() {
             return true;
         }
-        // The duplicate shares its offset with the descriptor that is handed out.
+        // The duplicated descriptor shares its offset with the one that the reader gets, so rewind it after hashing.
         let hash = move || {
             let digest = *blake3::Hasher::new().update_reader(&opened)?.finalize().as_bytes();
             (&opened).rewind().map(|()| Digest::from_bytes(digest))
@@ -525,7 +525,8 @@ impl Reader {
         // directories. So a file that group or others may write goes only to its owner or to root.
         let is_safe = |found: fs::Metadata| uid == 0 || uid == found.uid() || found.mode() & 0o022 == 0;
         let file = file.filter(|file| file.metadata().is_ok_and(is_safe));
-        // A caller that fetches hands the file on by a path, and has to copy it if that path can be written.
+        // A caller that sets `fetch` passes the file on by a path, and would have to copy it if that path could be
+        // written. So reopen the file on a read-only mount.
         let protect = |file: Arc<fs::File>| fluvial_mount::reopen_on_read_only_mount(&file).map_or(file, Arc::new);
         let file = match file {
             Some(file) if fetch => fluvial_runtime::spawn_blocking(move || protect(file)).await.ok(),

@@ -56,7 +56,7 @@ impl From<ReadError> for S3Error {
     }
 }
 
-/// Namespaces may be shorter than S3 allows for buckets.
+/// Accepts the names of namespaces as bucket names, although they may be shorter than S3 allows.
 impl NameValidation for Api {
     fn validate_bucket_name(&self, name: &str) -> bool {
         !name.is_empty()
@@ -97,7 +97,8 @@ fn answer(view: &View, file: &File, part: Option<i32>, request: &HeaderMap) -> S
     Err(error)
 }
 
-/// The library applies the other `response-*` parameters, but our own headers take precedence over them.
+/// Applies the request's `response-content-type`. The S3 library applies the other `response-*` parameters, but it lets
+/// a header that is set here win, so this one must be applied here too.
 fn override_content_type(headers: &mut HeaderMap, asked: Option<&str>) {
     if let Some(value) = asked.and_then(|text| text.parse().ok()) {
         headers.insert(http::header::CONTENT_TYPE, value);

@@ -45,7 +45,8 @@ struct Request {
     /// Asks for the location table of the dataset instead of a file.
     #[serde(default)]
     locations: bool,
-    /// With `locations`: what the client has read through the table since its last such request.
+    /// In a request for `locations`, how many files the client has opened through the location table since it last
+    /// asked.
     #[serde(default)]
     opens: u32,
     #[serde(default)]

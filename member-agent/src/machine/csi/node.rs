@@ -194,7 +194,7 @@ impl node_server::Node for Node {
             dataset(&volume_id).zip(line).and_then(|(dataset, line)| self.volumes.volume_status(dataset, &line));
         let missing = || Status::not_found(format!("volume {volume_id} is not at {volume_path}"));
         let state = state.ok_or_else(missing)?;
-        // `statvfs` would block while no process serves the mount.
+        // Ask for the usage only while a process serves the mount, because `statvfs` would block otherwise.
         let usage = if state.mounted {
             usage(&blocking(move || Ok(statvfs(&path)?)).await?)
         } else {

@@ -69,7 +69,7 @@ pub(super) fn start(directory: &EngineDirectory, component: &Component) -> io::R
 pub(super) async fn stop(directory: &EngineDirectory, role: Role) {
     if let Some(group) = group(directory, role) {
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
-            // This fails only if the process group is gone already.
+            // An error is ignored, because it only means that the process group is gone already.
             let _ = killpg(group, signal);
             let deadline = Instant::now() + STOP_TIMEOUT;
             while is_running(directory, role) && Instant::now() < deadline {

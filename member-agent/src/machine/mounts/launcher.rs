@@ -68,7 +68,8 @@ impl MountLauncher {
             command.envs(LARGE_BUFFERS);
         }
         let Some(groups) = &self.control_groups else { return command.spawn() };
-        // A container does not terminate while any process holds its log open.
+        // The process must not inherit the agent's log, because a container does not terminate while any process holds
+        // its log open.
         command.stderr(Stdio::null());
         command.envs(self.tokens().into_iter().map(|(name, path)| (name, data_dir.join(AGENT_ROOT).join(path))));
         let child = if slot.needs_network() { spawn_in_node_network(&mut command)? } else { command.spawn()? };

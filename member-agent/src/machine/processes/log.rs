@@ -36,7 +36,7 @@ pub fn read(path: &Path, offset: u64, length: u32) -> io::Result<(u64, Vec<u8>)>
         opened => opened?,
     };
     let begins = match lseek(&file, i64::try_from(offset).unwrap_or(i64::MAX), Whence::SeekData) {
-        // No data at or after `offset`.
+        // The log has no data at or after `offset`.
         Err(Errno::ENXIO) => return Ok((offset, Vec::new())),
         found => found?.cast_unsigned(),
     };

@@ -94,7 +94,7 @@ pub(super) fn group(folder: &Path) -> String {
     format!("fluvial-process-{}", folder.file_name().unwrap_or_default().display())
 }
 
-/// The name of the control group of that job's supervisor.
+/// The name of the control group for the supervisor of the job in this directory.
 pub(super) fn supervisor_group(folder: &Path) -> String {
     format!("{}-supervisor", group(folder))
 }
@@ -366,7 +366,7 @@ fn with_limits<T>(folder: &Path, limits: Limits, spawn: impl FnOnce() -> io::Res
     let join = |name: &str, limits| control_group::join(Path::new(GROUPS), name, std::process::id(), limits);
     join(&group(folder), limits)?;
     let spawned = spawn();
-    // The job runs already, and is better watched from inside its group than not at all.
+    // A failure to leave the job's control group is ignored, because the job is running and must be supervised.
     let _ = join(&supervisor_group(folder), Limits::default());
     spawned
 }

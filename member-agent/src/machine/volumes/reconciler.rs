@@ -114,7 +114,7 @@ impl VolumeReconciler {
             let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, &secrets)
                 .map_err(|error| chain(&error))?;
             targets.iter_mut().for_each(|target| target.hold.clone_from(&work.hold));
-            // Write access is controlled by which pods can use the PVC.
+            // The mount is open to all users, because only the pods that may use the PVC can reach it.
             MountContent::WriteTargets { targets, staging: self.shared.mounts.staging(mount), for_all: true }
         } else if work.only_pinned {
             return Ok(());

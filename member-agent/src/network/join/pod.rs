@@ -121,7 +121,7 @@ async fn request_join(
         gives_claims: matches!(joins, Joins::Claims),
         ..JoinRequest::default()
     };
-    // The callers decide whether to retry.
+    // No retry delays are passed, because the callers decide whether to retry.
     let answer = fluvial_proto::join::request(channel, request, &[]).await?;
     Ok((newcomer, member, answer))
 }

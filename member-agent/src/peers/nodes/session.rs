@@ -216,7 +216,7 @@ impl Session {
         let ended = Box::pin(self.serve(inbound)).await;
         if let Err(status) = ended {
             tracing::info!(node = self.node, why = status.message(), "node session ended");
-            // Best effort: closing the stream is signal enough.
+            // An error is ignored, because the end of the stream also tells the node that the session is over.
             let _ = self.out.send_timeout(Err(status), Duration::from_secs(1)).await;
         }
         self.leave().await;
@@ -467,7 +467,8 @@ impl Session {
                 && let Some(kubernetes) = &self.nodes.shared.kubernetes
                 && let Err(problem) = kubernetes.complete(&work, &mut secrets).await
             {
-                // The previously sent assignment stays in effect; this is retried soon.
+                // The node keeps the assignment that it got before. This one is tried again when the Secrets are next
+                // polled.
                 tracing::warn!(id, node = self.node, reason = problem.reason.as_str(), "{}", problem.message);
                 continue;
             }

@@ -55,7 +55,7 @@ pub struct RelayBackend {
 }
 
 impl RelayBackend {
-    /// Source number `source` of an operation, with `name` for display.
+    /// Creates the backend for the operation's source with the index `source`. `name` is shown in messages.
     #[must_use]
     pub fn new(connections: Arc<Connections>, name: String, source: u32) -> Self {
         Self {

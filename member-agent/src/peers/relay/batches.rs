@@ -87,7 +87,7 @@ async fn send(connections: Arc<Connections>, slot: Slot, empty: v1::RelayBatchRe
         .unwrap_or_else(|status| (vec![Err(status); callers.len()], charged));
     connections.settle(charged, arrived).await;
     for (caller, answer) in callers.into_iter().zip(answers) {
-        // The caller is gone if its copy was stopped.
+        // The send fails if the caller's copy has been stopped, which is no error.
         let _ = caller.send(answer);
     }
 }

@@ -95,7 +95,7 @@ impl Reader for ClaimTarget {
         self.pod.name()
     }
 
-    /// Those of a local directory, since that is what carries out the calls.
+    /// Returns the capabilities of a local directory, because the pod carries out the calls on one.
     fn capabilities(&self) -> Capabilities {
         backends::FILE.capabilities
     }

@@ -68,7 +68,7 @@ pub struct Connections {
     limit: OnceLock<Limit>,
     /// Bytes that were charged to the rate limit but not sent. Later reads use them up first.
     credit: AtomicU64,
-    /// The bytes that were charged, corrected by those that arrived.
+    /// The bytes on the wire so far. A read adds its estimate first, and corrects it once its response has arrived.
     wire_bytes: AtomicU64,
     /// Ends the attempts to open connections.
     closed: CancellationToken,

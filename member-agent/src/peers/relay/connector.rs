@@ -20,7 +20,7 @@ use crate::network::dial::{self, Dialler};
 
 /// How long a direct connection is awaited if the last one failed. It is still tried, since the network may be mended.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pings do not decide when a connection is dead: its [`Line`] does.
+/// The timeout of HTTP/2 pings. It is very long, because the connection's [`Line`] decides when it is dead.
 const PING_TIMEOUT: Duration = Duration::from_hours(1);
 
 impl ReverseConnections {

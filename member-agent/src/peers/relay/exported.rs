@@ -197,7 +197,8 @@ impl Source for ExportedBackend {
     }
 
     async fn list(&self, detail: Detail, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        // No retry here: sent entries cannot be recalled, so the caller restarts the listing.
+        // A listing is not retried here, because entries that were sent cannot be taken back. The caller starts it
+        // again.
         self.relay(true)?.1.list(detail, found).await
     }
 

@@ -57,7 +57,7 @@ fn best_stride(data: &[u8], strides: &[usize]) -> Option<usize> {
     if data.len() <= SLICES * SLICE {
         return Some(1);
     }
-    // All slices begin at the same position within a number.
+    // The length is a multiple of four, so that all slices begin at the same byte of a two-byte or four-byte number.
     let section = data.len() / SLICES / 4 * 4;
     let slices: Vec<&[u8]> = data.chunks_exact(section).map(|section| &section[..SLICE]).collect();
     let sample = slices.concat();

@@ -66,7 +66,7 @@ pub(super) struct Watched<T> {
 }
 
 impl<T> Watched<T> {
-    /// When to look again whether the silence has lasted.
+    /// Returns when to check for silence again, or an error if the connection or its line has been silent for too long.
     fn deadline(&self) -> io::Result<Instant> {
         let silent = |time| io::Error::new(io::ErrorKind::TimedOut, format!("the other agent was silent for {time:?}"));
         let now = Instant::now();

@@ -87,7 +87,8 @@ impl Receiving {
     ) -> Result<v1::RelayWritten, Status> {
         let call = serde_json::from_slice(&request.call)
             .map_err(|error| Status::invalid_argument(format!("the call cannot be read: {error}")))?;
-        // Hold on to the earlier backend until the new one shares its record of unfinished calls.
+        // A new pass gets a new backend. Keep the old one alive until the new one is open, so that the two share the
+        // record of unfinished calls.
         let _earlier =
             self.open.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| matches!(call, Call::Start));
         carry_out(&*self.backend(folder)?, call, request).await

@@ -33,14 +33,15 @@ const MAX_RELAY_DELAY: Duration = Duration::from_secs(10);
 const MAX_PLACE_DELAY: Duration = Duration::from_mins(5);
 /// How often a cache's report is checked for a sign that a place is no longer reached.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// How many times a node uses its connection to the cluster's agent, so that enough reads are in flight on a long line.
+/// How many connections a node's one channel to the cluster's agent counts as. Each connection has a limit on its reads
+/// in flight, and one limit would be too low for a relay with a long round trip.
 const NODE_LANES: usize = 4;
 
 /// Sources that the hub wants probed.
 pub(super) struct Place {
     /// The sources and their fallbacks. It is enough to reach one of them.
     pub alternatives: Vec<Vec<OpenMount>>,
-    /// The assignment does without them, so they were not reached when the hub last heard of them.
+    /// Whether the assignment avoids these sources, which means that the hub last heard that they were not reached.
     pub is_replaced: bool,
 }
 
@@ -153,8 +154,8 @@ fn last_report(core: &Core, id: &str) -> Option<CacheReport> {
 enum Kind {
     Relay,
     Place,
-    /// A place that pods write to. Once reached it is not doubted again, since a relay would make their volumes
-    /// read-only.
+    /// A place that pods write to. Once reached, it is not probed again, because falling back to a relay would make the
+    /// pods' volumes read-only.
     WrittenPlace,
 }
 
@@ -204,7 +205,8 @@ impl Probe {
             };
             match probed {
                 Err(error) if self.kind != Kind::Relay || error.is_transient() => failure = failure.or(Some(error)),
-                // Any other answer came over the relay. Its other end reports what is wrong with the source.
+                // A lasting error that came over a relay shows that the relay is reached. The agent at its other end
+                // reports what is wrong with the source.
                 _ => return Reach::Reached,
             }
         }

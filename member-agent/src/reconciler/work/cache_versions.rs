@@ -114,7 +114,8 @@ impl CacheTasks {
         }
     }
 
-    /// A version's own sources with their id, if the hub wants to know whether the cluster reaches them.
+    /// Returns the id of a probe and the version's sources to probe, if the hub wants to know whether the cluster
+    /// reaches them.
     fn to_probe(&self, work: &CacheWork, version: &PinnedVersion, secrets: &Secrets) -> Option<(String, Place)> {
         let id = work.probes.get(&place_id(&version.sources))?;
         let mounts = locate::mounts(&version.sources, secrets, &self.core.env.transfer).ok()?;
@@ -127,8 +128,8 @@ impl CacheTasks {
         Some((id.clone(), Place { alternatives, is_replaced: version.relayed.is_some() }))
     }
 
-    /// The buckets that pods write to with the id of their probe, if the hub wants to know whether the cluster reaches
-    /// them.
+    /// Returns the id of a probe and the buckets that pods write to, if the hub wants to know whether the cluster
+    /// reaches them.
     fn write_probe(&self, work: &CacheWork, secrets: &Secrets) -> Option<(String, Place)> {
         let targets = work.places().find(|place| work.probes.contains(&write_probe_id(place)))?;
         let mounts = locate::mounts(targets, secrets, &self.core.env.transfer).ok()?;

@@ -58,7 +58,7 @@ impl CopyTasks {
             loop {
                 sleep(CHECK_INTERVAL).await;
                 match kubernetes.reconcile_receiver(work, true).await {
-                    // The copy itself does not need the API server.
+                    // An unreachable API server does not stop the pass, because the copy itself does not need it.
                     Err(problem) if problem.reason != Reason::Unreachable => return problem,
                     _ => {}
                 }
@@ -68,7 +68,8 @@ impl CopyTasks {
             ended = pass => ended,
             problem = Box::pin(lost) => Err(WorkError::Problem(problem)),
         };
-        // Let go at once, since the hub may be away for long. If this fails, the clean-up of the work tries again.
+        // Release the claim now, since the hub may not unassign the work for a long time. If this fails, the cleanup of
+        // the work tries again.
         let continues = matches!(ended, Err(WorkError::Cancelled | WorkError::Problem(Problem { retrying: true, .. })));
         if !continues {
             let _ = kubernetes.remove_receiver(work).await;

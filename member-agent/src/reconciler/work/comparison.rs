@@ -31,7 +31,8 @@ impl CopyTasks {
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
         let (changes, files) = Box::pin(compare_sources(&sources, baseline, &self.core.blocks)).await?;
         blocks::push_report(&self.core.link, &self.core.blocks, &files).await?;
-        // An undo must work without these counts, as when a manifest is gone. The hub then goes by the roots.
+        // An error is ignored, because an undo must work even if a manifest is gone. Without these counts, the hub
+        // compares the roots of the versions.
         let version_changes = Box::pin(self.version_changes(work)).await.ok().flatten();
         Ok(Report::Migrate(MigrateReport {
             pass: work.pass_number(),

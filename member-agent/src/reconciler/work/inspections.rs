@@ -32,7 +32,7 @@ const MAX_INSPECTIONS: usize = 64;
 const POLL_TIME: Duration = Duration::from_millis(250);
 /// How long an inspection goes on without a poll.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
-/// For how long after its start work is tried again. A relay needs a moment to come up.
+/// For how long after its start an inspection is retried after a transient failure. A relay needs a moment to come up.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]

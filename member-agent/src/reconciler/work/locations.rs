@@ -57,7 +57,7 @@ impl Locations {
         Probed { problem, ..probed }
     }
 
-    /// Finds out only what the cloud's own configuration adds to an end.
+    /// Returns only the options that the cloud's configuration adds to a source or target, without probing it.
     pub(super) async fn settings(&self, end: Endpoint, is_target: bool, secrets: Secrets) -> Probed {
         let settings = async { Ok::<_, WorkError>(self.admitted(&end, is_target, secrets).await?.settings().await?) };
         match settings.await {

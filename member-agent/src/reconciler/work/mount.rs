@@ -100,7 +100,8 @@ impl MountTasks {
             for target in &mut targets {
                 (target.hold, target.owner) = (work.hold.clone(), work.owner);
             }
-            // Directories have file ownership. Buckets do not, so open them to the job's unprivileged user.
+            // The job's unprivileged user must be able to use the mount. A folder's own permissions decide that, but a
+            // bucket has none, so its mount is opened to all users.
             let has_owners = work.write_targets.iter().any(|target| target.uri.is_folder());
             let for_all = !has_owners && mounts::is_job_mount(&work.directory).await?;
             MountContent::WriteTargets { targets, staging: self.mounts.staging(&work.mount), for_all }

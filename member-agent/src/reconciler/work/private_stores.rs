@@ -27,7 +27,8 @@ async fn probe(store: &dyn Reader, reason: Reason) -> Result<(), WorkError> {
 }
 
 impl CopyTasks {
-    /// Probes the ends that the hub is unsure of. A pass that has begun has reached them, and waits out any outage.
+    /// Probes the source or the target if the hub does not know whether this cluster reaches it. A pass that has
+    /// already begun is not probed: it has reached both, and waits for any outage to end.
     pub(super) async fn probe_ends(&self, id: &str, work: &MigrateWork, secrets: &Secrets) -> Result<(), WorkError> {
         let Some(pass) = work.pass.as_ref().filter(|pass| !pass.probes.is_empty()) else { return Ok(()) };
         let last = self.core.ledger.last_report(id);

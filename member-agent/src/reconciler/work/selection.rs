@@ -10,13 +10,13 @@ use super::tasks::CopyTasks;
 use crate::state::ledger::Secrets;
 
 impl CopyTasks {
-    /// If a pass over filtered sources has found no file, adds to its report whether they have none without the filter
-    /// either.
+    /// If a pass has found no file in sources that have a filter, notes in its report whether the sources are empty
+    /// without the filter too.
     pub(super) async fn note_empty_sources(&self, report: &mut Report, work: &MigrateWork, secrets: &Secrets) {
         let Report::Migrate(MigrateReport { version, result: Some(result), .. }) = report else { return };
         let has_files = version.as_ref().map_or(result.changes.at_source(), |version| version.totals.files) > 0;
         let is_filtered = work.sources.iter().any(|source| !source.filter.is_empty());
-        // A relay serves the sources only with their filters.
+        // Work with a relay is skipped, because a relay cannot list the sources without their filters.
         if has_files || !is_filtered || work.relay.is_some() || !matches!(work.task(), Task::Mirror { .. }) {
             return;
         }

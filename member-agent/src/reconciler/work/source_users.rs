@@ -80,7 +80,7 @@ impl Core {
         Ok(report)
     }
 
-    /// Adds to the result of a pass into a claim a pod that has started on that claim, too late for the pass to stop.
+    /// If a pod has started to use the pass's target claim too late for the pass to stop, names that pod in the result.
     pub(super) async fn note_target_user(&self, report: &mut Report, work: &MigrateWork) {
         let Report::Migrate(MigrateReport { result: Some(result), .. }) = report else { return };
         let mut seen = None;

@@ -45,7 +45,8 @@ impl<'a> Stall<'a> {
         Self { core, id, most_done: (0, 0), failing_since: None, silent_since: None }
     }
 
-    /// Starts the time again if the pass has advanced, or waits for archived objects. Returns whether it did.
+    /// Resets the time without progress if the pass has advanced or is waiting for archived objects. Returns whether it
+    /// was reset.
     fn note_progress(&mut self) -> bool {
         let stored = self.core.ledger.last_report(self.id);
         let Some(report) = stored.as_ref().and_then(copy_of) else { return false };

@@ -69,7 +69,7 @@ pub(crate) struct CacheTasks {
     pub(super) volumes: Volumes,
     pub(super) routes: CacheRoutes,
     pub(super) load_permits: Semaphore,
-    /// The reference count tracks how many caches are being monitored.
+    /// Each monitored cache holds a clone, so the reference count is the number of such caches.
     pub(super) followed: Arc<()>,
     /// Why pinned versions are not filled, by dataset uid and root.
     pub(super) version_problems: Mutex<HashMap<String, HashMap<String, Problem>>>,

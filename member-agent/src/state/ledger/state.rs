@@ -125,7 +125,7 @@ impl LedgerState {
     pub(super) fn unsent_in_turns(&self, limit: usize, busy: &HashSet<String>) -> impl Iterator<Item = &Entry> {
         let mut ranked = Vec::new();
         let mut next = self.unsent.first();
-        // This many queues include `limit` that have nothing in flight.
+        // At most `busy.len()` queues have a report in flight, so this many are enough to find `limit` that have none.
         for _ in 0..limit.saturating_add(busy.len()) {
             let Some(first) = next else { break };
             let prefix: String = first.split_inclusive('/').take(2).collect();

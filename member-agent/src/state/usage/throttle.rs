@@ -14,7 +14,8 @@ pub(super) struct Throttle {
     busy: HashMap<Subject, Pace>,
 }
 
-/// What is throttled separately. A report that a dataset is mounted must not delay the report of its first read.
+/// The reports that share one throttle. A report that a dataset is mounted has another subject than the report of its
+/// first read, so that it does not delay that one.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Subject {
     dataset_uid: String,

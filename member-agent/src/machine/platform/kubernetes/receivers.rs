@@ -35,7 +35,8 @@ impl Kubernetes {
         };
         let datasets: Vec<Option<String>> = asking.filter_map(DataMigrate::dataset).map(hub_name).collect();
         let is_asked_here = datasets.iter().flatten().any(|name| *name == work.dataset.name);
-        // An agent that has just started may get the work before it has registered the Dataset again.
+        // An agent that has just started may get the work before it knows the hub's name for the Dataset again. A
+        // refusal is then not final.
         let may_be_asked = !is_asked_here && datasets.contains(&None);
         let waits = may_be_asked || work.pass.as_ref().is_some_and(|pass| pass.awaits_consent);
         match Box::pin(receiver::reconcile(&self.client, &pod, work, is_asked_here, is_connected)).await {
