@@ -236,7 +236,7 @@ impl Flow {
 
     fn spacing(&self, load: Load, bytes: u64) -> Duration {
         let state = self.state();
-        // Until a round has been timed, eight parts start in a round trip.
+        // Until the window has timed a round of transfers, space them so that eight parts start in each round trip.
         let first = state.accounts.round_trip().mul_f64(bytes as f64 / self.part_size as f64) / 8;
         state.windows[load as usize].spacing().unwrap_or(first).min(MAX_SPACING)
     }

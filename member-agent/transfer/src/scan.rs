@@ -403,7 +403,7 @@ impl Scanner<'_> {
                 None => return Err(error),
             },
         }
-        // Without a revision, the next scan asks again.
+        // The empty tag makes the next scan look this file up again.
         Ok(Some(Listed { tag: Tag(String::new()), ..row }))
     }
 

@@ -132,7 +132,7 @@ impl Trust {
             .dns_resolver(Resolver { allows_services: false })
             .pool_idle_timeout(IDLE_LIMIT)
             .redirect(Policy::none())
-            // Objects are read as stored, whichever features other crates enable.
+            // Turn decompression off, so that objects are read as stored even if another crate enables these features.
             .no_gzip()
             .no_brotli()
             .no_deflate()
@@ -229,7 +229,7 @@ impl SystemRoots {
     /// How soon new clients trust a newly installed CA.
     const RELOAD_AFTER: Duration = Duration::from_secs(20);
 
-    /// The system may have no certificates, which is no error, because plain HTTP needs none.
+    /// Returns the system's CA certificates. Having none is no error, because plain HTTP needs none.
     fn current(&self) -> Arc<RootCertStore> {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         cached.take_if(|(loaded, _)| loaded.elapsed() > Self::RELOAD_AFTER);

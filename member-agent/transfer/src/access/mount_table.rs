@@ -38,7 +38,7 @@ pub fn listed_below(table: &str, directory: &Path) -> Vec<MountLine> {
     mounts
 }
 
-/// `36 35 98:0 /root /directory options - type source options`
+/// Parses a line of the form `36 35 98:0 /root /directory options - type source options`.
 fn mount_line(line: &str, directory: &Path) -> Option<MountLine> {
     let (front, back) = line.split_once(" - ")?;
     let mut front = front.split(' ').skip(2);
@@ -49,7 +49,7 @@ fn mount_line(line: &str, directory: &Path) -> Option<MountLine> {
     at.starts_with(directory).then_some(MountLine { device, root, directory: at, fs_type, source })
 }
 
-/// Spaces and the like are written as a backslash and three octal digits.
+/// Decodes a field, in which spaces and similar characters are written as a backslash and three octal digits.
 fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -48,8 +48,8 @@ fn without_framing(encoding: &str) -> Option<String> {
     (!kept.is_empty()).then(|| kept.join(",").trim().to_owned())
 }
 
-/// Whether an object's metadata has a mode; `None` if that is not known. It belongs to the object's entry and only travels
-/// with the [`Attributes`], so it makes no two of them differ.
+/// Whether an object's metadata has a mode; `None` if that is not known. It is carried in [`Attributes`] but describes
+/// the object's entry, so comparisons of attributes ignore it.
 #[derive(Debug, Clone, Copy, Default, Eq, Serialize, Deserialize)]
 pub struct HasMode(pub Option<bool>);
 
@@ -254,7 +254,7 @@ impl Limits {
                 notes.push(format!("metadata {name:?} is left out, because the name {spelled:?} is taken"));
                 continue;
             }
-            // MinIO counts the prefix too.
+            // The prefix of the header's name is included, because MinIO counts it against the limit.
             let Some(left) = room.checked_sub(self.headers.metadata.len() + spelled.len() + value.len()) else {
                 notes.push(format!("metadata {name:?} is left out: the store allows {} bytes", self.metadata_bytes));
                 continue;

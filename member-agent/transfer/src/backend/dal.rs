@@ -72,10 +72,10 @@ impl Dal {
             ErrorKind::ConditionNotMatch => TransferError::Changed { backend, path },
             ErrorKind::RateLimited => TransferError::Server { op, backend, path, status: 429, code: why },
             ErrorKind::ConfigInvalid => TransferError::BadLocation { uri: backend, why },
-            // Transient. OpenDAL marks errors persistent once its own retries are exhausted, but a later attempt may
-            // still succeed.
+            // The error is transient. OpenDAL marks errors as persistent once its own retries are exhausted, but a
+            // later attempt may still succeed.
             _ if error.is_temporary() || error.is_persistent() => TransferError::Unreachable { op, backend, why },
-            // Any other, permanent error.
+            // Any other error is permanent.
             kind => TransferError::Server { op, backend, path, status: 400, code: format!("{kind}: {why}") },
         }
     }

@@ -47,7 +47,7 @@ impl Download {
     async fn receive(&mut self) -> Option<Bytes> {
         let why = match timeout(REQUEST_LIMIT, self.response.as_mut()?.chunk()).await {
             Ok(Ok(frame)) => return frame,
-            // The URL may hold a token.
+            // The URL is removed from the error, because it may hold a token.
             Ok(Err(error)) => innermost(&error.without_url()),
             Err(_) => "no progress".to_owned(),
         };

@@ -14,7 +14,8 @@ impl TransferError {
     pub fn unreadable_file(&self) -> Option<FileReason> {
         match self {
             Self::Refused { code, .. } if code == ARCHIVED_CODE => Some(FileReason::Archived),
-            // Each object may have its own key and encoding. A wrong clock or region concerns all files.
+            // These refusals concern one file, because each object may have its own key and encoding. Others, such as a
+            // wrong clock or region, concern all files.
             Self::Refused { advice, .. } => {
                 [KMS, CUSTOMER_KEY, UNPACKED].contains(advice).then_some(FileReason::Unreadable)
             }
@@ -58,7 +59,7 @@ impl TransferError {
                 let may_be_local = code == ARCHIVED_CODE || [POLICY, KMS, CUSTOMER_KEY].contains(advice);
                 (may_be_local || self.refuses_file()).then_some(backend.as_str())
             }
-            // A redirect is about the bucket.
+            // A redirect concerns the whole bucket, not one file.
             Self::Server { status: 300..=399, .. } => None,
             Self::Denied { backend, .. }
             | Self::ReadOnly { backend, .. }

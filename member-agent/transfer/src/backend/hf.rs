@@ -27,7 +27,8 @@ use crate::TransferError;
 use crate::access::location::Location;
 
 const MODE: u32 = 0o644;
-/// Times are whole seconds in the 17 years from 2000 on, which every file system and archive can hold.
+/// A file's time is derived from the hash of its contents. It is a whole second in the 17 years from 2000 on, which
+/// every file system and archive can hold.
 const FIRST_SECOND: i64 = 946_684_800;
 const SECONDS: u32 = 1 << 29;
 
@@ -50,7 +51,7 @@ fn describe(path: RelativePath, blob: &Blob) -> Found {
 }
 
 impl HuggingFace {
-    /// `rest` follows `hf://`.
+    /// Opens the repository that `rest` names, which is the part of the URI after `hf://`.
     pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let named = RepositoryPath::parse(rest).ok_or_else(|| location.bad(format!("it must be `{}`", HF.form)))?;
         let mut names = named.path.split('/').filter(|name| !name.is_empty());
@@ -208,7 +209,8 @@ impl Source for HuggingFace {
         {
             return Ok(data);
         }
-        // The tag did not come from the last listing, so read at the current revision and compare.
+        // The last listing's commit does not have the wanted version. Read at the current revision, and check that
+        // instead.
         let (blob, data) = self.read_at(&self.revision, path, offset, length).await?;
         if blob == wanted { Ok(data) } else { Err(self.changed(path)) }
     }

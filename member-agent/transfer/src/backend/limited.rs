@@ -98,7 +98,7 @@ pub struct Limited {
 }
 
 impl Limited {
-    /// `backend`, read within `limit`.
+    /// Wraps `backend`, so that its reads obey `limit`.
     #[must_use]
     pub fn new(backend: Arc<dyn Reader>, limit: Arc<Limit>) -> Self {
         Self { backend, limit }

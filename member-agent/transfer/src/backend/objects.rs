@@ -82,7 +82,7 @@ pub struct Objects {
     failed_copies: AtomicU32,
     /// How many copies in a row had parts whose ETags did not add up to the source's, as in a bucket with SSE-KMS.
     failed_part_copies: AtomicU32,
-    /// Set while CRCs prove the copies that the ETags of their parts did not.
+    /// Set while copies are verified by their CRCs, after the ETags of their parts have failed to verify one.
     prefers_crc: AtomicBool,
     /// For a source: set once the location turned out to name one object and not a prefix.
     single: Option<AtomicBool>,
@@ -269,7 +269,8 @@ impl Reader for Objects {
     ) -> Result<Bytes, TransferError> {
         let (version, size) = tag.map(|tag| self.version_in(path, tag)).transpose()?.unzip();
         let expected = size.map(|size| length.min(size.saturating_sub(offset)));
-        // The store may have checked no checksum, and a read-back finds trailing data by asking for more than was written.
+        // A store that negotiates CRCs may have checked none, so its writes may be read back. A read-back finds
+        // trailing data by asking for more than was written, so its length must not be cut to the expected size.
         let length = if self.dialect.negotiates_crc { length } else { expected.unwrap_or(length) };
         if length == 0 {
             return Ok(Bytes::new());
@@ -484,7 +485,7 @@ impl StorageBackend for Objects {
     async fn remove(&self, path: &RelativePath) -> Result<(), TransferError> {
         let key = self.key(path);
         if key.is_empty() {
-            // The request would name the bucket itself.
+            // A delete without a key would name the bucket itself.
             return Ok(());
         }
         self.service.delete(&key).await?;

@@ -30,7 +30,7 @@ pub(crate) fn prefix_of(key: &str) -> String {
             '/' => path.push_str("%2F"),
             '%' => path.push_str("%25"),
             '\0' => path.push_str("%00"),
-            // A prefix that ends with `/.` has a meaning of its own for listings.
+            // A leading dot is escaped, because listings take a prefix that ends with `/.` to mean exactly one entry.
             '.' if path.len() == start => path.push_str("%2E"),
             _ => path.push(letter),
         }

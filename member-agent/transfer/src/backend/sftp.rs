@@ -100,7 +100,7 @@ impl Sftp {
         })
     }
 
-    /// A source or a home of a dataset.
+    /// Opens a directory or a file for reading, as a dataset's source or as one of its copies.
     pub(crate) fn source(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let mut backend = Self::open(location, rest)?;
         let own_name = backend.tree.root.rsplit('/').next().and_then(|name| ROOT.join(name).ok());
@@ -374,7 +374,8 @@ impl StorageBackend for Sftp {
         file: &File,
         _: &Attributes,
     ) -> Result<Option<Written>, TransferError> {
-        // Without an atomic rename, a file would be removed to make room for itself.
+        // Refuse a rename to the same path. A server without an atomic rename needs the destination removed first,
+        // which would remove the file itself.
         if from == to {
             return Ok(None);
         }
@@ -456,7 +457,8 @@ impl StorageBackend for Sftp {
         }
         self.temporaries.ended(upload);
         if let Some(out) = self.open_uploads().and_then(|open| open.take(upload, None).ok()) {
-            // The file may only appear when it is closed. Its connection may be gone.
+            // Close the file first, because some servers show it only then. An error is ignored: the connection may be
+            // gone.
             let _ = out.close().await;
         }
         let upload = upload.to_owned();

@@ -8,10 +8,10 @@ use fluvial_base::file_report::{FileReason, ReportedFile};
 pub(super) const FIFO: &str = "it is a fifo";
 pub(super) const SOCKET: &str = "it is a socket";
 pub(super) const DEVICE: &str = "it is a device";
-/// An SFTP server need not say which kind of special file it is.
+/// The reason for a special file of an unknown kind, since an SFTP server need not say which kind it is.
 pub(super) const SPECIAL: &str = "it is not a file, a directory or a link";
 pub(super) const LINK_NOT_UTF8: &str = "the target of the link is not UTF-8";
-/// An entry with this reason is reported with its name escaped as ASCII. It is no directory.
+/// The reason for an entry other than a directory whose name is not UTF-8. The report has that name escaped as ASCII.
 pub(crate) const NOT_UTF8: &str = "its name is not UTF-8";
 const DIRECTORY_NOT_UTF8: &str = "its name is not UTF-8, so its contents were not listed";
 

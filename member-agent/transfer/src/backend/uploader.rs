@@ -103,7 +103,7 @@ impl Uploader {
             Err(error) => Err(error),
         };
         if written.is_err() {
-            // The first error is the one to report.
+            // An error of the abort is ignored, because the error that caused it is the one to report.
             let _ = self.abort().await;
         }
         written

@@ -71,7 +71,8 @@ fn etag_of(tag: &Tag) -> Option<&str> {
 }
 
 impl Web {
-    /// Options are OpenDAL's: `username` and, among the secrets, `password` or `token`.
+    /// Opens a URL without contacting it. The options are OpenDAL's: `username` and, among the secrets, `password` or
+    /// `token`.
     ///
     /// # Errors
     /// When the URI or an option cannot be used.

@@ -55,7 +55,8 @@ impl WebHdfs {
         if !path.is_empty() {
             RelativePath::parse(path).map_err(|error| bad(error.to_string()))?;
         }
-        // The root stays `/`: OpenDAL creates a missing root, and sources are never written to.
+        // OpenDAL's root stays `/` instead of the directory, because OpenDAL creates a missing root, and a source must
+        // never be written to.
         let open = |endpoint: &str| {
             let mut builder = services::Webhdfs::default().root("/").endpoint(endpoint.trim());
             if let Some(user) = location.option("user_name") {

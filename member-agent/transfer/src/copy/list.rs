@@ -88,7 +88,7 @@ async fn list_in_full(
         } else {
             ends::list_target(target, run.file("before"), last.map(|last| last.target.clone())).await?
         };
-        // Nobody waits for it if the pass writes nothing ahead.
+        // The send fails if the pass writes nothing before its plan, because nobody then waits for this listing.
         let _ = target_feed.send(listing.clone());
         Ok(listing)
     };
@@ -103,8 +103,8 @@ async fn list_in_full(
     Ok((source, target))
 }
 
-/// A first pass needs the modes of the top directories before it writes. Asking beside the listings saves it two round
-/// trips. After an error it asks again then.
+/// Fetches the modes of the top directories, which a first pass needs before it writes. Doing so during the listings
+/// saves two round trips. Errors are ignored, because the pass asks again when it needs the modes.
 async fn ask_for_top_modes(Run { job, sources, target, flow, top_modes, .. }: &Run) {
     if job.dry_run || matches!(job.mode, Mode::Check | Mode::Mirror { previous: Some(_), .. }) {
         return;

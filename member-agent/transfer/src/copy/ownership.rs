@@ -33,7 +33,7 @@ impl Ownership {
         }
     }
 
-    /// Makes the gate's checks for a pass that ends with its plan.
+    /// Runs the gate's checks for a pass that only plans, and so needs no permit.
     pub(super) async fn check_plan(&self, intent: Intent) -> Result<(), TransferError> {
         self.gate.open(intent).await.map(drop)
     }
@@ -53,8 +53,8 @@ impl Ownership {
         Ok(self.permit.insert(permit))
     }
 
-    /// Publishes which files the copy has for whoever continues it. `is_partial` says that the pass has listed only some
-    /// paths.
+    /// Publishes the list of the copy's files, so that another dataset or fleet can continue the copy. `is_partial`
+    /// says that the pass has listed only some paths.
     pub(super) async fn end(
         self,
         run: &Run,
@@ -63,8 +63,8 @@ impl Ownership {
     ) -> Result<(), TransferError> {
         match self.succession {
             Some(succession) if run.job.dry_run => succession.end_plan().await,
-            // The record takes time in proportion to the whole copy, so a pass over a few paths leaves it to the next full
-            // one.
+            // Publishing takes time in proportion to the whole copy, so a pass over a few paths leaves it to the next
+            // full pass.
             Some(mut succession) if !is_partial && report.is_some_and(|report| report.listed_root.is_some()) => {
                 Box::pin(succession.publish()).await
             }

@@ -27,7 +27,8 @@ use crate::gate::Permit;
 pub(super) async fn run(mut run: Run, is_absent: bool) -> Result<CopyReport, TransferError> {
     let (mut ownership, listings) = Box::pin(check_ownership(&run)).await?;
     ownership.inherit(&mut run).await?;
-    // The pass finds the files of its interrupted runs unchanged, but reports them as its work.
+    // Files that an interrupted run has copied look unchanged to this run. Read what those runs did, so that the report
+    // still counts it.
     let earlier = run.ctx.journal.unreported_work(&run.job.id, &run.job.operation)?;
 
     let (listings, ahead) = match listings {
@@ -50,8 +51,8 @@ pub(super) async fn run(mut run: Run, is_absent: bool) -> Result<CopyReport, Tra
     report.map_err(|error| archived::with_advice(&run, error))
 }
 
-/// Checks whose the target is. A mirror's later pass lists both ends meanwhile, so that it takes one round trip if there is
-/// nothing to do. Those listings are returned, unless another copy has been there since the journal's last pass.
+/// Checks who owns the target. A mirror's later pass lists both ends meanwhile, so that it takes one round trip if
+/// there is nothing to do. Those listings are returned, unless the pass inherits files from another copy.
 async fn check_ownership(run: &Run) -> Result<(Ownership, Option<Listings>), TransferError> {
     let Run { job, ctx, .. } = run;
     let is_repeat = matches!(job.mode, Mode::Mirror { previous: Some(_), .. }) && ctx.journal.has_started(&job.id)?;
@@ -59,14 +60,14 @@ async fn check_ownership(run: &Run) -> Result<(Ownership, Option<Listings>), Tra
         return Ok((Ownership::check(run).await?, None));
     }
     let (feed, _) = arrivals::channel();
-    // An error of the listings is held back, because a target that belongs to others explains more.
+    // Hold back an error of the listings. If the target belongs to somebody else, that error is the more useful one.
     let list = async { Ok(Box::pin(list::list(run, false, feed)).await) };
     let (ownership, listings) = tokio::try_join!(biased; Box::pin(Ownership::check(run)), list)?;
     let listings = if ownership.inherits() { None } else { Some(listings?) };
     Ok((ownership, listings))
 }
 
-/// Runs the stages that need the whole listings. `ahead` has the steps that were taken before.
+/// Runs the stages that need the complete listings. `ahead` records the files that were written during the listing.
 async fn after_listing(
     run: &Run,
     ownership: &mut Ownership,
@@ -107,8 +108,8 @@ async fn after_listing(
     Ok(CopyReport { times, ..Box::pin(record::record(&pass, last_pass, applied, proof, earlier)).await? })
 }
 
-/// A cutover derives its deadline from the time that comparing both ends takes, and its estimate of how long the writers
-/// must stop.
+/// Reports how long it took to compare both ends. A cutover derives from this its deadline, and its estimate of how
+/// long writers must stop.
 fn times(comparing: Duration) -> PassTimes {
     PassTimes { comparing_seconds: comparing.as_secs() + 1 }
 }

@@ -42,7 +42,7 @@ pub(super) async fn plan(pass: &Arc<Pass>) -> Result<Plan, TransferError> {
     if job.options.keep_locks {
         Box::pin(locks::check(pass)).await?;
     }
-    // Taken before raw keys are left out of the listing.
+    // Find the source's tables first, because `verbatim::prepare` removes some raw keys from the listing.
     let source_tables = Arc::new(pass.blocking(source_tables).await?);
     Box::pin(verbatim::prepare(pass)).await?;
 

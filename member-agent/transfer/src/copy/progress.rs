@@ -65,7 +65,7 @@ pub(crate) struct Meter {
     pub(crate) copied: AtomicU64,
     pub(crate) reused: AtomicU64,
     pub(crate) parts_reused: AtomicU64,
-    /// The size of those parts.
+    /// The size of the parts that `parts_reused` counts.
     resumed: AtomicU64,
     /// Bytes copied server-side in this run.
     pub(crate) server_side: AtomicU64,
@@ -125,8 +125,8 @@ impl Meter {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows that files are being copied, and the totals of the source's whole listing. Those of its beginning would make the
-    /// copy seem nearly done.
+    /// Sets the phase to copying, with the `totals` of the source's complete listing. The totals of a partial listing
+    /// would make the copy seem nearly done.
     pub(crate) fn listed(&self, totals: Totals) {
         self.sender.send_modify(|progress| {
             progress.phase = Phase::Copying;

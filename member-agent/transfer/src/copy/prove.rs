@@ -24,12 +24,12 @@ use crate::records::listing::kept::Manifests;
 pub(super) struct Proof {
     pub(super) at_target: Listing,
     pub(super) verified: Verified,
-    /// It has only the target's side so far.
+    /// The account of the pass, in which only the target's entries have been counted so far.
     pub(super) account: Account,
 }
 
-/// Unless the pass `has_steps`, the first listing of the target is still current. If the pass `is_complete`, the manifest
-/// has only what the source has.
+/// Verifies the target, and builds its manifest. The target is listed again only if the pass `has_steps` that changed
+/// it. If the pass `is_complete`, the manifest has only what the source has.
 pub(super) async fn prove(
     pass: &Arc<Pass>,
     last_pass: Option<Manifests>,

@@ -108,8 +108,8 @@ fn warn_unless_kept(kept: Result<(), TransferError>) {
     }
 }
 
-/// Finds out which kept versions are still complete, given `root`, the manifest of the target, and whether the pass has
-/// brought a file that only its digest tells from a kept one.
+/// Finds out which kept versions are still complete, given `root`, the manifest of the target. It also notes whether
+/// the pass has written a file with the same path, size and time as a kept one, but with other contents.
 async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) -> Result<(), TransferError> {
     let (job, Some((keeper, root))) = (&pass.job, pass.keeper.as_ref().zip(root)) else { return Ok(()) };
     let stored = keeper.list().await?;
@@ -118,7 +118,8 @@ async fn check_kept(pass: &Pass, root: Option<Root>, report: &mut CopyReport) ->
     let Some(path) = keeper.first_rewritten(&stored, root, previous).await? else { return Ok(()) };
     report.has_rewrites = true;
     let Some((version, file)) = job.source_root.zip(RelativePath::parse(&path).ok()) else { return Ok(()) };
-    // The hub would record the copy under the version's own manifest, whose readers would get the kept file.
+    // Fail if the copied version has no digest for this file. The hub would record the copy under that version's
+    // manifest, and its readers would get the older, kept contents.
     if matches!(lookup(version, &file, &pass.blocks.getter()), Ok(Some(Item::File(File { digest: None, .. })))) {
         let what = format!(
             "{path:?} has no digest in this version, and the copy keeps other contents of the same size and time: sync \

@@ -29,7 +29,7 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
     if !pass.tables.is_empty() {
         Box::pin(remove_commits(pass, permit, if early { Which::Early } else { Which::Late })).await?;
     }
-    // These go first, so that the directories around them become empty.
+    // Entries that no listing can hold are removed first, so that the directories around them become empty.
     Box::pin(remove_unlisted(pass, early)).await?;
     let mut before = None;
     loop {
@@ -77,7 +77,7 @@ async fn remove_one_unlisted(pass: &Pass, entry: &ReportedFile) -> Result<(), Tr
         Err(error) if error.is_transient() => return Err(error),
         Err(error) => (FileReason::Foreign, format!("{REMOVED}, but it cannot be removed: {}", chain(&error))),
     };
-    // A directory of the source may have this name, and then the row that it has says more.
+    // Do not replace an existing row. It belongs to a source's directory of the same name, and tells the user more.
     if pass.listing.reason_of(&entry.path)?.is_none() {
         pass.listing.report(&ReportedFile::new(&entry.path, reason, message))?;
     }
@@ -135,7 +135,7 @@ pub(super) fn for_files(
     Ok(())
 }
 
-/// Moves the removal of files before the writes, except for files that a table's commit may name.
+/// Reschedules the removals of files to come before the writes, except for files that a table's commit may name.
 pub(super) fn advance(pass: &Pass) -> Result<(), TransferError> {
     pass.steps.remove_files_early()?;
     if pass.tables.is_empty() {
@@ -240,7 +240,8 @@ pub(super) async fn withdraw(pass: &Arc<Pass>, _: &Permit, files: &[Listed]) -> 
 /// uploads that this pass continues stay.
 pub(super) async fn remove_leftovers(pass: &Pass) -> Result<(), TransferError> {
     let Pass { job, journal, target, .. } = pass;
-    // A sync that removes nothing may share its target with another, whose temporary files look abandoned this early.
+    // A sync that removes nothing is skipped. It may share its target with another sync, whose temporary files cannot
+    // be told from abandoned ones at the start of a pass.
     if !job.mode.is_in_place() || job.mode.removes_nothing() || !target.capabilities().has_directories() {
         return Ok(());
     }
@@ -279,7 +280,8 @@ async fn remove_one(pass: &Arc<Pass>, there: Listed, is_renamed: bool) -> Result
     }
     if pass.steps.owner(&path)? == Owner::Other {
         pass.tally().removed_foreign += 1;
-        // An entry of the source may take this path, and then the row that it has or gets says more.
+        // Do not replace an existing row. It belongs to the source's entry that takes this path, and tells the user
+        // more.
         if pass.listing.reported(&path)?.is_none() {
             pass.report(&path, FileReason::Removed, REMOVED)?;
         }

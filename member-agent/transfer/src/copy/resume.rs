@@ -23,7 +23,7 @@ pub(super) enum Resume {
     Continue,
 }
 
-/// `recorded` is the job's target, source root and stage in the journal.
+/// Chooses how the job continues. `recorded` is the job's target, source root and stage in the journal.
 pub(super) fn decide(
     job: &CopyJob,
     recorded: Option<(String, Option<Root>, Stage)>,

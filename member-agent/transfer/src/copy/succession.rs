@@ -139,7 +139,8 @@ impl Succession {
             self.forget(&job.id).await?;
             self.copy_files(&self.own.job, &job.id, &self.own.source).await?;
         }
-        // The listings of the job's last pass no longer agree with its rows.
+        // The inherited files make the listings of the job's last pass out of date. This stage keeps them from being
+        // used.
         self.journal.set_stage(&job.id, &Stage::Updating)?;
         for earlier in &self.earlier_jobs {
             self.copy_files(&earlier.job, &job.id, &earlier.source).await?;
@@ -174,7 +175,8 @@ impl Succession {
         self.forget(&scratch).await.and(found)
     }
 
-    /// The rows from a manifest get no tags, so each file is read before it is trusted or removed.
+    /// Inherits the files of the manifest in the copy's description. Their rows get no tags, so each file is read
+    /// before it is trusted or removed.
     async fn inherit_described(&self, job: &str, claim: &Claim, blocks: &BlockStore) -> Result<(), TransferError> {
         let storage = &self.records.storage;
         let Some(series) = description::newest(storage, claim).await? else { return Ok(()) };
@@ -244,7 +246,7 @@ impl Succession {
     }
 }
 
-/// Passes over a record that cannot be read. Its files then count as other people's, and stay.
+/// Ignores a record that cannot be read. Its files then count as other people's, and stay.
 fn unless_damaged<T: Default>(read: Result<T, TransferError>) -> Result<T, TransferError> {
     match read {
         Err(error) if !error.is_transient() => {

@@ -231,7 +231,7 @@ impl Worker {
         let write = async {
             let Written { tag, checked } = target.put(path, &file, &attributes, data).await?;
             if !checked || self.job.settings.reads_back {
-                // One extra byte shows trailing data.
+                // Ask for one byte more than the size, which shows whether the file has trailing data.
                 let back = target.read(path, Some(&tag), 0, file.size + 1).await?;
                 if Some(hash(back, Digest::of).await?) != file.digest {
                     let (backend, path) = (target.name().to_owned(), path.to_string());

@@ -32,7 +32,7 @@ pub(super) struct Ranges {
 }
 
 impl Ranges {
-    /// For a copy with so many `parts` in flight.
+    /// Creates the state for a copy that has this many `parts` in flight.
     pub(super) fn new(parts: u32) -> Self {
         Self { count: 1, samples: parts, times: Vec::new(), to_beat: None, resting: 0, age: Duration::ZERO }
     }

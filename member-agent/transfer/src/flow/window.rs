@@ -149,7 +149,8 @@ impl Window {
             && ticket.round == self.round.number
         {
             self.round.succeeded += 1;
-            // An earlier copy or scan may have left the connection open.
+            // A transfer that was too quick for a handshake has reused a connection, which an earlier copy or scan left
+            // open.
             let has_connected = ticket.connects && time >= 2 * self.handshake;
             self.round.time += if has_connected { time - self.handshake } else { time };
             self.adjust();

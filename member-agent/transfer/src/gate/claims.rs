@@ -317,7 +317,7 @@ impl Records {
         }
         for source in seen.stored.claim().map(|found| Vec::from_iter(found.sources())).unwrap_or_default() {
             if !claim.sources().any(|kept| kept == source) {
-                // A record that cannot be removed does no harm, because only those that the claim names are read.
+                // A failure is ignored, because a source's record is read only while the claim names that source.
                 let _ = self.remove_record(source).await;
             }
         }
@@ -377,8 +377,8 @@ impl Records {
         let _lock = self.journal.lock(&format!("description {}", journal_key(target))).lock_owned().await;
         let claim = &self.token.claim;
         if update.number > 0 {
-            // The Storage may have returned to an older state, and another source or fleet may have described the
-            // directory of a plain copy.
+            // The earlier entries may be gone: the Storage may have been restored to an older state, or another source
+            // or fleet may have replaced the description.
             if description::has_lost_entries(&self.storage, claim, update).await? {
                 return Ok(Comparison::Behind);
             }

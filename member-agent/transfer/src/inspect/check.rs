@@ -22,7 +22,7 @@ use crate::access::location::{Access, Location};
 use crate::backend::uploads::UNRECORDED_UPLOAD;
 use crate::backend::{Attributes, StorageBackend, Tag};
 
-/// These two timeouts together are shorter than the 30 s that a hub waits for an agent.
+/// The timeouts of the calls and of the cleanup. Together they are shorter than the 30 s that a hub waits for an agent.
 const CALLS_TIMEOUT: Duration = Duration::from_secs(20);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(7);
 const DATA: Bytes = Bytes::from_static(b"Written by `fluvial storage check`. It can be deleted.\n");
@@ -225,8 +225,8 @@ impl Check<'_> {
         self.uploads.pop().map(drop)
     }
 
-    /// Checks that an upload can be aborted without its id. A backend only logs a refusal to search for uploads, so the
-    /// check tests whether the upload still exists afterwards.
+    /// Checks that an upload can be aborted without its id, which needs the right to list uploads. If the store denies
+    /// that right, the backend logs it and still returns success. So the check tests whether the upload is really gone.
     async fn find_upload(&mut self) -> Option<()> {
         if [Call::ResumeUpload, Call::AbortUpload].map(|call| self.outcome(call).0) != [Outcome::Ok; 2] {
             return None;

@@ -64,7 +64,7 @@ pub async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, 
     Ok(has_itself && backend.directory_mode(&RelativePath::root()).await?.is_none())
 }
 
-/// Looks below `top`, with the options and keys of `location`.
+/// Whether the directory `top` contains Fluvial's own directory. It is read with the options and keys of `location`.
 async fn has_versions_directory(location: &Location, top: &str) -> Result<bool, TransferError> {
     let uri = format!("{}/{DIRECTORY}", top.strip_suffix('/').unwrap_or(top));
     let backend = Location { uri, ..location.clone() }.open()?;

@@ -63,12 +63,14 @@ impl RawComparison<'_> {
     /// Judges a key that was not copied as a raw key: it is new, it was left out, or another agent made the copy.
     fn unrecorded(&self, row: &Listed, changes: &mut Changes) -> Result<(), TransferError> {
         let Some(directory) = raw_keys::marked_directory(&row.path).filter(|_| row.size() == 0) else {
-            // A copy in a folder may have left out such an object as the marker of its directory.
+            // An empty object with the name of a directory may be that directory's marker, which a copy in a folder
+            // leaves out.
             let may_be_marker = row.size() == 0 && raw_keys::shadowed_path(&row.path).is_some();
             let why = if may_be_marker { EMPTY_SHADOWED } else { UNRECORDED };
             return self.listing.leave_out_raw(&row.path, why);
         };
-        // A plain marker may have been copied as a directory. The record of a directory has a tag if it had a marker.
+        // The marker is not new if it was copied as a directory. The journal's record of a directory has a tag in that
+        // case.
         let is_known = match self.journal.done_file(self.job, &directory)? {
             Some(done) if done.entry.is_directory() => !done.source_tag.0.is_empty(),
             _ => matches!(lookup(self.root, &directory, &self.blocks.getter()), Ok(Some(Item::Directory { .. }))),

@@ -85,8 +85,8 @@ impl Keeper {
         self.area.list(&self.index.scratch_file("area")).await
     }
 
-    /// Whether the key of a file without a digest is taken by an object with another checksum than `tag`. The file then
-    /// needs a digest, or readers would get that object in its place.
+    /// Whether the area already has another object, with a checksum other than `tag`, under the name that this file
+    /// gets without a digest. The file then needs a digest, or readers would get that object in its place.
     pub(crate) async fn has_other_object(
         &self,
         path: &RelativePath,
@@ -98,8 +98,8 @@ impl Keeper {
         Ok(stored.is_some_and(|stored| stored.tag != *tag))
     }
 
-    /// The first file that `root` has gained since `base` while the area, which `stored` lists, has other contents
-    /// without a digest for the same path, size and time.
+    /// Finds the first file that is new in `root` since `base`, and that could be confused with a kept file: the area
+    /// has other contents for the same path, size and time, stored without a digest. `stored` is the area's listing.
     pub(crate) async fn first_rewritten(
         &self,
         stored: &Listing,

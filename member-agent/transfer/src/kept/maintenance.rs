@@ -28,7 +28,7 @@ pub fn maintain<'a>(
     async move {
         let keep = &Keep { area: permit.target().clone(), roots: roots.to_vec() };
         let keeper = &Keeper::open(keep, blocks)?;
-        // Waits for calls that an abandoned run of this process left behind.
+        // The call is made only because it waits for the calls that an abandoned run of this process has left behind.
         keeper.area.backend.target_state().await?;
         if keep.roots.is_empty() {
             return keeper.area.backend.remove_all().await.map(|()| Inventory::default());

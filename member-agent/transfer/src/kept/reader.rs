@@ -98,7 +98,8 @@ impl KeptVersion {
         }
     }
 
-    /// For a copy with bad files: every file is checked by its digest before any part of it is returned.
+    /// Opens a version of a copy that has damaged files. Every file is checked by its digest before any part of it is
+    /// returned.
     #[must_use]
     pub fn of_damaged_copy(self, is_damaged: bool) -> Self {
         Self { is_damaged, ..self }
@@ -245,7 +246,7 @@ impl Source for KeptVersion {
         Some(self)
     }
 
-    /// It is enough that either the copy or the area exists.
+    /// Succeeds if either the copy or its area of kept files exists.
     async fn probe(&self) -> Result<(), TransferError> {
         match self.copy.probe(crate::Access::Read).await {
             Err(TransferError::NotFound { .. }) => self.area.probe(crate::Access::Read).await,

@@ -27,7 +27,7 @@ pub enum Durability {
 pub fn open_exclusive(file: &Path, durability: Durability) -> rusqlite::Result<Connection> {
     let connection = Connection::open(file)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
-    // Must precede the first WAL access, or the index is put in shared memory.
+    // This must come before the first access to the WAL, or SQLite puts the WAL's index into shared memory.
     connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
     connection.pragma_update(None, "journal_mode", "WAL")?;
     let synchronous = match durability {

@@ -91,8 +91,8 @@ pub(crate) fn journal_of(storage: &Location, path: &str) -> Location {
     below(storage, &format!("{}/journal", directory(&key(path))))
 }
 
-/// The location of the record of the files that one source has put into the plain copy at `path`. `source` may come from
-/// a stored claim, so it is not used as a name.
+/// The location of the record of the files that one source has put into the plain copy at `path`. `source` is hashed
+/// for the name, because it may come from a stored claim and cannot be trusted.
 pub(crate) fn files_of(storage: &Location, path: &str, source: &str) -> Location {
     below(storage, &format!("{}/sources/{}", directory(&key(path)), key(source)))
 }

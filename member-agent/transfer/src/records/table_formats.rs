@@ -150,7 +150,7 @@ fn lance(name: &str) -> Option<Role> {
     }
     let digits = name.strip_suffix(".manifest")?;
     let number: u64 = digits.parse().ok()?;
-    // Names of 20 digits count downwards.
+    // In Lance's newer naming scheme, which has 20 digits, the number counts down from `u64::MAX`.
     Some(Role::Snapshot(Reverse(if digits.len() == 20 { u64::MAX - number } else { number })))
 }
 

@@ -44,7 +44,8 @@ impl Carrier<'_> {
             if before.is_some_and(|before| before.tag == row.tag) {
                 return Ok(true);
             }
-            // A sync has read the file, but no scan has seen it in this state.
+            // No scan has seen the file with this tag. The digest still holds if a sync has read the file in this state
+            // or, without such a record, if the tag shows that the file's time is real.
             let is_as_copied = copied.map(|copied| copied.confirms(row, known.digest())).transpose()?.flatten();
             Ok(is_as_copied.unwrap_or_else(|| matches!(&row.entry, Entry::File(file) if row.tag.confirms_time(file))))
         })

@@ -198,7 +198,8 @@ impl Profiles {
         }
     }
 
-    /// Each renewal reads the file again, so that running work gets rotated keys.
+    /// Returns the provider of the chosen profile's credentials. Each renewal reads the file again, so that running
+    /// work gets rotated keys.
     fn provider(self, sts: &str) -> Provider {
         let name = format!("Alibaba Cloud profile {:?}", self.chosen);
         Provider::new(name, (self, sts.to_owned()), |host, (opened, sts)| async move {

@@ -52,7 +52,7 @@ struct Connection {
 }
 
 impl Connection {
-    /// See "Configure Azure Storage connection strings".
+    /// Parses a connection string, as Microsoft's page "Configure Azure Storage connection strings" describes it.
     fn parse(text: &str) -> Result<Self, Failure> {
         let pairs = text.split(';').map(str::trim).filter(|pair| !pair.is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').map(|(name, value)| (name.to_ascii_lowercase(), value)));
@@ -159,7 +159,8 @@ struct Application {
 }
 
 impl Application {
-    /// The application that the setting `proof` belongs to.
+    /// Reads the application's tenant and client from the settings. `proof` names the setting with the application's
+    /// credential, for the error if one of them is missing.
     fn of(settings: &Settings<'_>, proof: &str) -> Result<Self, Failure> {
         let need = |option: &str, variable: &str| match settings.option(option) {
             Some(value) => Ok(value),

@@ -78,7 +78,7 @@ impl Host {
             // A service account often has a home directory that it cannot enter, which counts as having no file.
             (Some(below), Some(home)) if home.join(".").exists() => home.join(below).to_string_lossy().into_owned(),
             (Some(_), _) => return Ok(None),
-            // The usual way to switch a file of settings off.
+            // Naming `/dev/null` is the usual way to switch a file of settings off.
             (None, _) if path == "/dev/null" => return Ok(None),
             (None, _) => path.to_owned(),
         };
@@ -273,7 +273,8 @@ impl Env for Adapter {
         self.host.var(key)
     }
 
-    /// Providers use this only for defaults, and are given all of their settings.
+    /// Returns no variables. `reqsign`'s providers list them only to find defaults, and are given every setting
+    /// directly.
     fn vars(&self) -> HashMap<String, String> {
         HashMap::new()
     }

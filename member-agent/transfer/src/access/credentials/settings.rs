@@ -51,8 +51,8 @@ pub(super) struct Settings<'a> {
 
 impl<'a> Settings<'a> {
     pub(super) fn of(location: &'a Location) -> Result<Self, TransferError> {
-        // The hub decides who may use the plain option, but does not look for it in Secrets, so a secret must not set
-        // it.
+        // The hub checks who may use the option `credentials`, but does not look inside Secrets. So a Secret must not
+        // be able to set it.
         if location.secrets.contains_key("credentials") {
             return Err(location.bad("`credentials` must be a plain option, not a secret"));
         }

@@ -87,7 +87,7 @@ impl Pages<'_> {
 
 pub(super) struct Repository {
     client: Client,
-    /// The paths of its API and of its files, below the endpoint.
+    /// The URL paths of the repository's API and of its files, below the endpoint.
     api: String,
     files: String,
     /// Signed links by [`link_key`]. They are cached so that all parts of a large file cost only one request to the
@@ -197,7 +197,7 @@ impl Repository {
             return None;
         }
         let key = link_key(path, blob);
-        // The first link may have expired.
+        // Try twice, because a cached link may have expired.
         for _ in 0..2 {
             let link = self.links.get_or_insert_async(&key, Box::pin(self.link(revision, path, blob))).await.ok()??;
             match self.client.ask("read", path, &link, Want::Range(offset, length)).await {

@@ -142,7 +142,8 @@ impl Directory {
     /// Moves the entry `old` of the directory `from` into this directory as `new`. If that replaces a file, the moved
     /// entry is synced first: through `file`, or for a link through its directory.
     pub(super) fn move_in(&self, from: &Self, old: &str, new: &str, file: Option<&FsFile>) -> io::Result<()> {
-        // Most names are new. Any failure, also of a file system that lacks the flag, leads to the general way.
+        // Most names are new, so first try a rename that replaces nothing. After any failure, as on a file system that
+        // lacks the flag, look at what is in the way.
         if renameat2(&from.0, old, &self.0, new, RenameFlags::RENAME_NOREPLACE).is_ok() {
             return Ok(());
         }

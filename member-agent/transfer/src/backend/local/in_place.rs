@@ -133,7 +133,7 @@ fn write_whole(
 fn publish(directory: &Directory, temporary: &str, name: &str, out: &FsFile, file: &File) -> io::Result<Tag> {
     write::finish(out, file, true)?;
     directory.move_in(directory, temporary, name, Some(out))?;
-    // The rename changed the ctime.
+    // Read the tag only now, because the rename has changed the file's ctime.
     Ok(tag_of(&out.metadata()?))
 }
 
@@ -455,7 +455,7 @@ impl StorageBackend for InPlace {
     }
 
     async fn sync(&self, paths: &[RelativePath]) -> Result<(), TransferError> {
-        // A rename is durable once its directory is.
+        // A rename is durable only once its directory has been synced.
         let parents: HashSet<_> = paths.iter().filter_map(RelativePath::parent).collect();
         self.tree.sync(&paths.iter().cloned().chain(parents).collect::<Vec<_>>()).await
     }

@@ -20,8 +20,8 @@ const ATTRIBUTES: &str = "its extended attributes are left out";
 /// What one walk remembers.
 #[derive(Default)]
 pub(super) struct Losses {
-    /// The files with several names, by device and inode. Each has the row of its first name, until a second name shows
-    /// that the link is inside the tree.
+    /// The files with several hard links, by device and inode. The value is the report's row for the first name, which
+    /// is held back until a second name inside the tree is found.
     linked: HashMap<(u64, u64), Option<ReportedFile>>,
 }
 
@@ -53,7 +53,8 @@ fn row(path: &RelativePath, lost: &[&str]) -> Option<ReportedFile> {
     (!lost.is_empty()).then(|| ReportedFile::new(path, FileReason::MetadataDropped, lost.join("; ")))
 }
 
-/// Counts only what users set. The labels and properties that a system gives to every file do not belong in a copy.
+/// Returns a message for each kind of extended attribute that a copy of this file loses. Only those that users set
+/// count, because the labels that a system gives to every file do not belong in a copy.
 fn lost_attributes(full: &Path) -> Vec<&'static str> {
     // A file system without extended attributes fails the call, and has none to lose.
     let names: Vec<_> = xattr::list_deref(full).into_iter().flatten().collect();

@@ -114,7 +114,7 @@ pub(super) fn copy_contents(mut source: &FsFile, mut out: &FsFile) -> io::Result
     (0..metadata.len()).step_by(STEP).try_for_each(|at| write_sparse(out, at, &read_range(source, at, STEP as u64)?))
 }
 
-/// Another stream may make the same directory at the same time.
+/// Creates a directory. It is no error if it exists, because another stream may create it at the same time.
 fn create_directory(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
@@ -146,7 +146,7 @@ pub(super) fn clear(full: &Path) -> io::Result<()> {
 /// Creates a sparse file of `size` bytes.
 pub(super) fn create(root: &Path, full: &Path, size: u64) -> io::Result<FsFile> {
     make_parents(root, full)?;
-    // Owner-only until the final mode is set.
+    // Only the owner may open the file until it gets its final mode.
     let open = || OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(full);
     let file = match open() {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => clear(full).and_then(|()| open())?,
@@ -243,7 +243,7 @@ pub(super) fn sync(root: &Path, files: &[PathBuf]) -> io::Result<()> {
         for file in files {
             match OpenOptions::new().read(true).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK).open(file) {
                 Ok(file) => file.sync_all()?,
-                // A symlink or an unreadable file: fall back to `syncfs`.
+                // A symlink or an unreadable file cannot be synced by itself, so sync the whole file system.
                 Err(_) => return Ok(nix::unistd::syncfs(FsFile::open(root)?)?),
             }
         }

@@ -18,7 +18,8 @@ const COUNTED_PAGES: usize = 10;
 
 #[dyn_async]
 impl Bucket for Objects {
-    /// Checks the object's state first, because each restore request is billed.
+    /// Starts the restore of an archived object. It checks the object's state first, because each restore request is
+    /// billed.
     async fn restore(&self, path: &RelativePath, tier: RestoreTier, days: u32) -> Result<Restore, TransferError> {
         let object = self.object(path).await?;
         let Some(archive) = &object.archive else { return Ok(Restore::Readable) };

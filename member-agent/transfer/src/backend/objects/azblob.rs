@@ -229,7 +229,7 @@ impl Service for Azure {
         &self.client
     }
 
-    /// Azure has no temporary copies: the blob moves to the cool tier, and keeps its ETag.
+    /// Moves the blob to the cool tier, because Azure has no temporary restores. The blob keeps its ETag.
     async fn restore(&self, key: &str, _: &str, tier: RestoreTier, _: u32) -> Result<(), TransferError> {
         let priority = if tier == RestoreTier::Expedited { "High" } else { "Standard" };
         let request = self.request("restore", Method::PUT, key).flag("comp=tier").header(AZURE.class, "Cool");
@@ -263,7 +263,8 @@ impl Service for Azure {
     async fn list_level(&self, prefix: &str) -> Result<Option<(Vec<Object>, Vec<String>)>, TransferError> {
         let Listing { blobs, next_marker } = self.listing(&KeyRange::all(prefix), "/", AZURE.page).await?;
         let prefixes = blobs.blob_prefix.iter().map(|directory| directory.name.clone()).collect();
-        // A hierarchical namespace describes a directory with its prefix here, and as a blob in a listing of everything.
+        // In a hierarchical namespace, a listing of one level gives a directory's properties with its prefix, whereas a
+        // recursive listing shows it as a blob. Convert the prefixes, so that both look the same.
         let directories = blobs.blob_prefix.into_iter().filter(|it| !it.properties.etag.is_empty()).map(|mut it| {
             it.name.pop();
             Object { is_directory: true, ..it.into() }
@@ -367,7 +368,8 @@ impl Service for Azure {
         }
     }
 
-    /// A directory that has entries stays, as it does in a flat namespace.
+    /// Deletes a blob or an empty directory. A directory that has entries stays without an error, as in a flat
+    /// namespace.
     async fn delete(&self, key: &str) -> Result<(), TransferError> {
         let request = self.request("remove", Method::DELETE, key);
         if key.ends_with('/') {

@@ -107,8 +107,9 @@ impl Client {
     /// What the store can keep of `attributes`, with the mode and time of `file`.
     pub(super) fn stored(&self, file: &File, attributes: &Attributes) -> Attributes {
         let mut stored = self.support.kept(attributes);
-        // The copy of an object without a mode states none either, or a download would take the default for a real mode.
-        // The default of a marker, which is empty, is that of a directory.
+        // If the source object has no mode, its copy must not get one. A later download would otherwise take the
+        // default for a real mode. An empty object may be a directory marker, whose default mode is that of a
+        // directory.
         let is_default = file.mode == FILE_MODE || (file.size == 0 && file.mode == DIRECTORY_MODE);
         let is_unstated = is_default && attributes.has_mode.0 == Some(false);
         let mode = if is_unstated { "none".to_owned() } else { format!("{:o}", file.mode) };
@@ -386,7 +387,7 @@ impl<'a> Request<'a> {
     /// a second request, if the first answer looks unpacked.
     pub(super) async fn read(&self) -> Result<Reply, TransferError> {
         if self.client.dialect.limits.unpacks_compressed_types {
-            // The request accepts gzip already, so a second one would not help.
+            // For this store the first request accepts gzip already, so a second request would not help.
             return match self.send().await {
                 Ok(reply) if is_transcoded(&reply) => Err(self.client.unpacked(self.path)),
                 Err(error) if is_too_long(&error) => Err(self.client.unpacked(self.path)),

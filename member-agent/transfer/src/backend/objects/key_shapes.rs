@@ -33,7 +33,8 @@ impl Shape {
         shapes.into_iter().filter_map(|(shape, applies)| applies.then_some(shape))
     }
 
-    /// The keys of the probe, with `@` for its name. Whatever a store makes of them stays below the prefix.
+    /// The keys that test whether a store keeps this shape, with `@` in place of the probe's name. However a store
+    /// changes them, they stay below the prefix.
     pub(super) const fn probes(self) -> &'static [&'static str] {
         match self {
             Self::Marker => &["@/", "@/@"],

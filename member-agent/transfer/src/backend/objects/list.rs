@@ -187,7 +187,8 @@ impl Objects {
         let refusal = if self.dialect.has_padded_keys { None } else { padded(&object.key) };
         let path = match refusal.map_or(path, |why| Err(why.to_owned())) {
             Ok(path) => path,
-            // Such a marker passes as a directory, although an `include` may select nothing in it.
+            // An invalid key that the filter does not select is not reported. A directory marker can get this far,
+            // because directories pass the earlier filter even if `include` selects nothing in them.
             Err(_) if !self.selector.selects_key(below) => return Ok(None),
             Err(why) => {
                 self.skipped.record(below, why);

@@ -105,7 +105,7 @@ impl Objects {
         let stat = |path: RelativePath| async move {
             match self.stat(&path).await {
                 Ok(found) => Ok(Some(found)),
-                // Removed since it was listed, or a link that a dataset cannot hold.
+                // The object was removed after it was listed, or is a link that a dataset cannot hold.
                 Err(TransferError::NotFound { .. } | TransferError::BadEntry { .. }) => Ok(None),
                 Err(error) => Err(error),
             }

@@ -54,7 +54,8 @@ async fn list_parts(client: &Client, key: &str, upload: &str) -> Result<Reply, T
     if client.dialect.uploads.lists_with_key { request.encrypted().send().await } else { request.send().await }
 }
 
-/// Old journals for GCS and OSS have ids that the store never issued.
+/// Whether an error says that the store does not know an upload's id. Status 400 can mean that too, because old
+/// journals for GCS and OSS have ids that the store never issued.
 fn is_unknown(client: &Client, error: &TransferError) -> bool {
     matches!(error, TransferError::NotFound { .. })
         || (client.dialect.uploads.has_unsure_listing && matches!(error, TransferError::Server { status: 400, .. }))

@@ -185,7 +185,8 @@ fn client(
     if !dialect.has_padded_keys && prefix.trim_start() != prefix {
         return Err(location.bad("the prefix must not begin with white space"));
     }
-    // Without this option, no grant covers the variables, and they are not used.
+    // A command's variables are used only with the option `credentials`. Only then may they add protected paths,
+    // because no grant covers them otherwise.
     if location.options.contains_key("credentials") {
         location.command_environment()?.iter().for_each(protected::add_identity);
     }

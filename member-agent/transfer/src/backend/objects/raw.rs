@@ -110,7 +110,8 @@ impl Objects {
         Ok(object.is_some_and(|object| object.mtime.is_some() && object.mode.is_some()))
     }
 
-    /// Why no request reaches a listed raw key, if it has `.` or `..` as a component and that is so.
+    /// Returns the reason if requests cannot reach a listed raw key. That happens only to a key with `.` or `..` as a
+    /// component.
     pub(crate) async fn why_unreachable(&self, path: &RelativePath) -> Option<&'static str> {
         let key = self.key(path);
         let is_unreachable =
@@ -170,7 +171,8 @@ impl Objects {
         }
         let start = if shape == Shape::LeadingSlash { format!("/{name}") } else { format!("{prefix}{name}") };
         let listed = unless_refused(self.objects_beginning_with(&start).await)?.unwrap_or_default();
-        // A store may have changed the keys, or made directories for them.
+        // Delete the unexpected keys too, because a store may have changed the probes' keys or made directories for
+        // them.
         let others = listed.iter().rev().map(|object| &object.key).filter(|key| !keys.contains(key));
         let written: Vec<&String> = keys.iter().rev().chain(others).collect();
         for key in written {

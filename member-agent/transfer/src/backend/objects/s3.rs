@@ -122,7 +122,8 @@ impl Service for S3 {
             .await
     }
 
-    /// A listing of S3 never shows the tier within Intelligent-Tiering, and only AWS is known to show restores.
+    /// Looks the object up if its listing does not settle whether it is archived. A listing of S3 never shows the tier
+    /// within Intelligent-Tiering, and only AWS is known to show restores.
     async fn archive_of(&self, listed: &Object) -> Result<Option<String>, TransferError> {
         let class = listed.archive.clone().filter(|class| class != TIERING);
         let is_known = match class {

@@ -93,12 +93,12 @@ pub(super) trait Service: Send + Sync {
 
     async fn complete(&self, key: &str, upload: &str, parts: &[Receipt]) -> Result<Created, TransferError>;
 
-    /// Succeeds if there is no such upload.
+    /// Aborts an upload. Succeeds if there is no such upload.
     async fn abort(&self, key: &str, upload: &str) -> Result<(), TransferError> {
         multipart::abort(self.client(), key, upload).await
     }
 
-    /// Succeeds if there is no such object.
+    /// Deletes an object. Succeeds if there is no such object.
     async fn delete(&self, key: &str) -> Result<(), TransferError>;
 
     /// Makes an empty directory. `name` has no final slash.

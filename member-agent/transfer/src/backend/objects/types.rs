@@ -71,7 +71,7 @@ impl Object {
             attributes: Attributes::from_headers(&reply.headers, prefix),
             ..Self::default()
         };
-        // GCS adds `Expires` to its answers by itself.
+        // GCS adds `Expires` to every answer, so there the header does not show that the object has one.
         let is_own = |name: &str| name != "expires" || reply.header("x-goog-generation").is_none();
         for name in UNCOPIED_HEADERS.into_iter().filter(|name| reply.header(name).is_some() && is_own(name)) {
             object.attributes.note_unread(&format!("its header {name} is left out"));
@@ -104,7 +104,7 @@ impl Object {
 
     pub(super) fn file(&self) -> File {
         let mtime_ns = self.mtime.as_deref().and_then(parse_seconds).unwrap_or(self.modified_ns);
-        // The mode of a marker's copy is the mode of its directory.
+        // A key that ends with a slash marks a directory, and so defaults to a directory's mode.
         let default_mode = if self.key.ends_with('/') { DIRECTORY_MODE } else { DEFAULT_MODE };
         File { size: self.size, mtime_ns, mode: self.permissions().unwrap_or(default_mode), digest: None }
     }

@@ -33,7 +33,8 @@ impl Objects {
             Err(error) if error.is_transient() => return Err(error),
             _ => return self.write_probe(Payload::of("1".into(), None)).await,
         };
-        // A bucket with a retention period keeps the first probe, and may refuse to replace it.
+        // An earlier probe that still exists shows the right to write. Do not write it again, because a bucket with a
+        // retention period may refuse to replace it.
         if self.service.stat_with_crc(&key).await.is_ok() {
             return Err(refusal);
         }
@@ -48,7 +49,7 @@ impl Objects {
     pub(super) async fn proves_writes(&self) -> Result<bool, TransferError> {
         let (key, payload) = (self.probe_key(), self.payload("1".into()).await?);
         let created = match self.service.put(&key, &Attributes::default(), &payload).await {
-            // The store has kept an earlier probe, and does not replace it.
+            // An earlier probe still exists and cannot be replaced, so test with a wrong checksum instead.
             Err(error) if error.refuses_file() => return self.rejects_wrong_sums().await,
             created => created?,
         };
@@ -64,8 +65,8 @@ impl Objects {
         format!("{}{PROBE}{:016x}", self.client.prefix, 0)
     }
 
-    /// The name of the probes that a store is expected to reject. A probe that the store has kept must not be in their
-    /// way, because the store would then refuse them for that reason.
+    /// The key for probes with a wrong checksum. It differs from the key of valid probes, because a store that has kept
+    /// one of those might refuse to replace it, and so never check the checksum.
     fn wrong_sum_key(&self) -> String {
         format!("{}{PROBE}{:016x}", self.client.prefix, u64::MAX)
     }
@@ -76,7 +77,8 @@ impl Objects {
         let payload = Payload::with_wrong_sums(self.dialect.crc);
         let request = self.client.request("write", Method::PUT, &key).payload(&payload).creating(false);
         match request.header(self.dialect.class, class).send().await {
-            // A store that compares no checksums has the probe now. If it cannot be deleted, listings leave it out.
+            // A store that compares no checksums has stored the probe. If the delete fails, listings still leave it
+            // out.
             Ok(_) => self.service.delete(&key).await.map(|()| false).or(Ok(false)),
             Err(TransferError::Damaged { .. }) => Ok(false),
             Err(error) if error.is_transient() => Err(error),
@@ -179,7 +181,8 @@ impl Objects {
         let crc = combined(self.dialect.crc, &parts);
         let (created, has_md5) = match if_present(self.service.complete(key, upload, &parts).await)? {
             Some(created) if !self.dialect.has_partial_results || !created.version.is_empty() => (created, true),
-            // The upload is gone, or Ceph gives no ETag. An attempt whose response was lost may have completed it.
+            // Either the upload is gone, or the answer lacks the ETag, as Ceph's may. An earlier attempt whose response
+            // was lost may have completed the upload, so look for the object.
             _ => {
                 let is_ours = |there: &Object| {
                     there.file() == File { digest: None, ..*file }

@@ -69,7 +69,7 @@ impl Error {
                 code: "NotADirectory".into(),
                 advice: advice::FILE_IN_THE_WAY,
             },
-            // This is what a local directory answers.
+            // A local directory gives the same error for a path that leads through a link.
             Self::BehindLink => TransferError::io(op, name, below, io::Error::from_raw_os_error(nix::libc::ENOTDIR)),
             Self::DirectoryNotEmpty => {
                 let code = "DirectoryNotEmpty".into();

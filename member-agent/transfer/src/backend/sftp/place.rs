@@ -42,7 +42,7 @@ pub(super) fn parent(path: &str) -> Option<&str> {
     path.rsplit_once('/').map(|(parent, _)| if parent.is_empty() { "/" } else { parent })
 }
 
-/// The version of a file: all that the protocol shows of it.
+/// The version tag of a file: its size, time and mode, which is all that SFTP shows.
 pub(super) fn tag_of(stat: Stat) -> Tag {
     Tag(format!("{}-{}-{:o}", stat.size.unwrap_or(0), stat.mtime.unwrap_or(0), stat.mode))
 }
@@ -80,7 +80,7 @@ impl Place {
         join(self.directory(), name)
     }
 
-    /// Only the root may be reached through a link.
+    /// Describes the entry. A link is followed only if it is the root of the tree.
     pub(super) async fn stat(&self) -> Result<Stat> {
         if self.path.is_root() { self.session.stat(&self.full).await } else { self.session.lstat(&self.full).await }
     }

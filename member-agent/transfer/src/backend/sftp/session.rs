@@ -236,7 +236,8 @@ impl Handle {
         Ok(data.freeze())
     }
 
-    /// A server may answer with less than it was asked for, anywhere in a file.
+    /// Reads `length` bytes, or fewer at the end of the file. It asks repeatedly, because a server may answer with less
+    /// than it was asked for anywhere in a file.
     async fn read_chunk(&self, offset: u64, length: u64) -> Result<Bytes> {
         let mut data = Bytes::new();
         while let missing @ 1.. = length - data.len() as u64 {
@@ -261,7 +262,7 @@ impl Handle {
         self.close().await
     }
 
-    /// The requests reach the server in the order of their offsets.
+    /// Writes `data` with several requests in flight. They reach the server in the order of their offsets.
     pub(super) async fn write(&self, offset: u64, data: &[u8]) -> Result<()> {
         let chunk = self.session.chunk as usize;
         let write = async {

@@ -81,7 +81,7 @@ async fn report_old_versions(pass: &Pass) -> Result<(), TransferError> {
         while let Some(current) = token.take() {
             let (versions, next) = match pass.flow.request(Step::Source, source.list_old_versions(&current)).await {
                 Ok(page) => page,
-                // The store has neither locks nor versions.
+                // A store that answers neither the question about locks nor that about versions has no locked versions.
                 Err(TransferError::Server { status: 200 | 400 | 501, .. }) if has_locks.is_none() => break,
                 Err(error) if error.backend_refusing_file().is_some() => {
                     let why = format!("old versions that are locked may stay behind unnoticed: {}", chain(&error));
@@ -103,7 +103,7 @@ async fn report_if_locked(pass: &Pass, mount: &OpenMount, old: &OldVersion) -> R
     let locks = Box::pin(bucket(&*mount.backend)?.locks_of(old));
     let why = match pass.flow.request(Step::Source, locks).await {
         Ok(locks) => locks.describe(Timestamp::now()).map(|locks| format!("this one has {locks}")),
-        // A lifecycle rule has removed it, so it was not locked.
+        // The version has been removed since it was listed, as by a lifecycle rule, so it was not locked.
         Err(TransferError::NotFound { .. }) => None,
         Err(error) if error.backend_refusing_file().is_some() => {
             Some(format!("this one may be locked: {}", chain(&error)))
@@ -162,7 +162,8 @@ fn report_difference(pass: &Pass, path: &RelativePath, why: &str) -> Result<(), 
     let Some(earlier) = pass.listing.row_of(path.as_str())? else {
         return pass.report(path, FileReason::MetadataDropped, why);
     };
-    // A row that only tells how the object was copied would not count as a difference.
+    // Keep the earlier reason only if it marks a difference. One that only tells how the object was copied would hide
+    // this one.
     let reason = if earlier.reason.is_left_out() { earlier.reason } else { FileReason::MetadataDropped };
     pass.report(path, reason, &format!("{}; {why}", earlier.message))
 }
@@ -199,7 +200,7 @@ async fn lock(pass: &Pass, row: &Listed, may_be_locked: bool) -> Result<bool, Tr
         return Err(changed(target));
     }
     if let Some(class) = wanted_class.filter(|class| present.storage_class.as_ref() != Some(class))
-        // A write that the store refused for its class has reported that already.
+        // If the store refused the class when the object was written, the report names the class already.
         && !pass.listing.row_of(row.path.as_str())?.is_some_and(|file| file.message.contains(class.as_str()))
     {
         let why = format!("its copy does not have the storage class {class}, and is not written again for that");

@@ -63,8 +63,9 @@ async fn look_up(pass: &Arc<Pass>, mount: &OpenMount, paths: Vec<RelativePath>) 
     pass.blocking(move |pass| collected::put(&pass.listing, &rows)).await
 }
 
-/// The ownership for an entry as it was copied; `None` if `found` is that of another entry. A live file may have been
-/// written since its owner was read, whereas a table must describe exactly this file.
+/// Adapts the ownership `found` at the source to the `entry` that was copied. Returns `None` if it belongs to another
+/// entry. If `is_live`, it was read from a file that may have been written since, so size and time may differ.
+/// Ownership from a table of owners must describe exactly this file.
 fn fitted(found: Ownership, entry: &Entry, is_live: bool) -> Option<Ownership> {
     match (entry, found.mode & S_IFMT) {
         (Entry::Directory { .. }, S_IFDIR) | (Entry::Symlink { .. }, S_IFLNK) => Some(found),

@@ -61,7 +61,8 @@ pub(crate) async fn list_source(
             version.require_all_files()?;
         }
         if mode != Mode::Check && are_buckets {
-            // No version holds the raw keys of a bucket. They are reported, or go along with the version.
+            // A version's manifest has no raw keys, so take them from the bucket's listing. Each is later either copied
+            // with the version or reported.
             version.add_left_out_of(&listing)?;
             version.add_raw_of(&listing)?;
         }

@@ -95,8 +95,8 @@ pub(crate) fn keep(
     listing.forget_changes()?;
     at_target.forget_changes()?;
     at_target.mark_changed(unsettled)?;
-    // The journal has the lost attributes of objects, so the next pass need not look at their files. Those of a folder's
-    // entries are known only from its listing.
+    // The journal records which attributes objects have lost, so these rows can go, and the next pass need not look at
+    // those files. What a folder's entries lose is known only from its listing, so there the rows stay.
     if pass.sources.iter().all(|mount| mount.backend.keeps_attributes()) {
         listing.clear_reported(FileReason::MetadataDropped)?;
     }
@@ -106,7 +106,8 @@ pub(crate) fn keep(
     store(pass, at_target, manifests, is_complete)
 }
 
-/// Gives back the listings after a pass that has only planned, with the changes that it has found.
+/// Keeps the listings for the next pass after a pass that has only planned. The changes that it has found stay marked
+/// in them.
 pub(crate) fn put_back(pass: &Pass, last_pass: Option<Manifests>, is_complete: bool) -> Result<(), TransferError> {
     // Only a follower's own listings count as complete. Those of another operation may be long out of date when the
     // follower's next pass uses them.

@@ -90,7 +90,7 @@ async fn keep_or_leave_out(
     if run.job.takes_all_keys || (!run.job.reads_earlier_version && was_copied(run, source, row).await?) {
         Ok(())
     } else if marked.is_some() && row.size() == 0 {
-        // The step of the directory writes a plain marker, or reports this one.
+        // The key is not copied. Writing the directory later either creates a plain marker or reports this one.
         version.remove(&row.path)
     } else {
         version.leave_out_raw(&row.path, NOT_IN_VERSION)

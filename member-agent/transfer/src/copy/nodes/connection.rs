@@ -22,7 +22,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// `target` is the name of the copy's target.
+    /// Creates the connection. `target` is the name of the copy's target.
     pub(super) fn new(orders: mpsc::Sender<Order>, target: &str, context: &TransferContext) -> Self {
         Self {
             orders,
@@ -56,7 +56,7 @@ impl Connection {
 
     pub(super) fn answer(&self, number: u64, outcome: Outcome) {
         if let Some((sender, _call)) = self.waiting().as_mut().and_then(|waiting| waiting.remove(&number)) {
-            // The receiver is gone if the task's file was given up.
+            // The send fails if the pass has given up on the task's file, which is no error.
             let _ = sender.send(outcome);
         }
     }

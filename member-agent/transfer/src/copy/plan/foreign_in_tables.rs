@@ -73,7 +73,7 @@ impl<'a> ForeignInTables<'a> {
 
     fn is_left_out(&self, there: &Listed) -> bool {
         let skips = |(top, patterns): &(RelativePath, Matcher)| {
-            // A directory may hold files that the patterns leave out.
+            // A directory always counts as left out, because it may hold files that the patterns exclude.
             there
                 .path
                 .strip_prefix(top)
@@ -82,8 +82,8 @@ impl<'a> ForeignInTables<'a> {
         is_own_record(there.path.as_str()) || self.filters.iter().any(skips)
     }
 
-    /// Whether an entry stays even in an exact mirror. A directory that is `in_the_way` of a file stays only for the sake of
-    /// its contents.
+    /// Whether an entry stays even in an exact mirror. A filter does not protect a directory that is `in_the_way` of a
+    /// file, only the entries inside it.
     pub(crate) fn is_exempt(&self, there: &Listed, in_the_way: bool) -> bool {
         let key = raw_keys::key_of(&there.path);
         let name = key.as_deref().unwrap_or(there.path.as_str());

@@ -27,8 +27,8 @@ const OBSTRUCTED: &str = "the target has somebody else's file or directory in it
 const EMPTY: &str = "an empty directory";
 const NOT_REMOVED: &str = "the target has a file or directory in its place that --no-delete or a filter keeps there";
 
-/// Whether a path stands for an object beside a directory, and a directory above both cannot be made. Written without its
-/// directory, the object would be listed as a plain file, and so seem to be missing.
+/// Whether a path is the raw key of an object `a` beside `a/b`, in a directory that the target refuses. If `a` were
+/// written without `a/b`, it would be listed as a plain file, and its raw key would seem to be missing.
 fn is_key_in_refused_directory(pass: &Pass, path: &RelativePath) -> Result<bool, TransferError> {
     let parent = raw_keys::shadowed_path(path).and_then(|shadowed| shadowed.parent());
     for directory in std::iter::successors(parent, RelativePath::parent) {
@@ -87,7 +87,8 @@ fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
         // The journal may also be ahead of the manifest, if the result of a pass was lost.
         match journal.done_file(job, &path)? {
             _ if journal.has_intent(job, &path)? => {}
-            // Another copy of the version has found the digest of a file that the store had copied.
+            // The store copied this file server-side, so the record has no digest. The manifest has since got one from
+            // another copy of the version.
             Some(done) if entry.digest().is_some() && done.entry == entry.without_digest() => {
                 page.push(Done::File(DoneFile { entry, ..done }));
             }
@@ -253,7 +254,8 @@ impl Planner<'_> {
             leave(&mut obstructed, &row.path);
             let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());
             let reported = if has_report { pass.listing.reported(&row.path)? } else { None };
-            // The target's listing leaves out special files.
+            // A special file at the target blocks a directory of the same name, unless its removal is planned. Such a
+            // file is only in the report of the target's listing.
             let is_hidden = is_directory
                 && target_has_report
                 && listed.is_none()
@@ -318,7 +320,7 @@ impl Planner<'_> {
     }
 
     /// Counts a file or link of the source, and returns whether it needs any work. `there` is the target's entry at its
-    /// path, and `done` the journal's record of that entry. `has_failed` says that the listing reports a failure for it.
+    /// path, and `done` the journal's record of that entry. `has_failed` says that the listing reports it as failed.
     fn file(
         &mut self,
         row: &Listed,
@@ -480,8 +482,8 @@ impl Planner<'_> {
         Ok(None)
     }
 
-    /// Names an empty directory in the report of a sync, if that names changes. Other directories show in the rows of their files, and
-    /// between buckets a marker is counted and named as an object.
+    /// Names an empty directory in the report, if the job is a dry run or names its changes. Other directories show in
+    /// the rows of their files. Between buckets, a directory's marker is counted and named as an object instead.
     fn name_if_empty(
         &self,
         listing: &Listing,

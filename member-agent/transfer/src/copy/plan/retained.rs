@@ -52,7 +52,8 @@ impl<'a> Retained<'a> {
         })
     }
 
-    /// [`Self::is_excluded`] for a name that need not be a valid path. That of a marker ends with a slash.
+    /// [`Self::is_excluded`] for a name that need not be a valid path. The name of a directory marker ends with a
+    /// slash.
     pub(crate) fn excludes_key(&self, key: &str) -> bool {
         let is_marker = key.ends_with('/');
         let source = self.filters.iter().find_map(|(top, matcher)| Some((raw_keys::key_below(top, key)?, matcher)));
@@ -84,7 +85,8 @@ impl<'a> Retained<'a> {
     }
 }
 
-/// Saves the files that leave the manifest for the kept versions, which look for them in the area from now on.
+/// Saves the files that leave the manifest in the area of the kept versions, whose readers look for them there from now
+/// on.
 pub(crate) async fn set_aside(pass: &Arc<Pass>, _: &Permit) -> Result<(), TransferError> {
     let mut after = None;
     loop {

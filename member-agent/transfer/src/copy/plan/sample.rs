@@ -20,11 +20,11 @@ struct Slice {
     file: Listed,
     offset: u64,
     length: u64,
-    /// For how many of the evenly spaced places it stands.
+    /// How many of the evenly spaced sampling points this slice represents.
     weight: u64,
 }
 
-/// How many slices are read of so many bytes, and their length.
+/// Returns the number and the length of the slices that are sampled from `total_bytes`.
 fn shape(total_bytes: u64) -> (u64, u64) {
     let budget = total_bytes / 100;
     let length = (budget / MAX_SLICES).clamp(MIN_SLICE_BYTES, MAX_SLICE_BYTES);

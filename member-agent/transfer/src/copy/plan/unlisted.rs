@@ -25,13 +25,14 @@ pub(crate) fn plan(
     changes: &mut Changes,
 ) -> Result<(), TransferError> {
     let Pass { job, listing, .. } = pass;
-    // A check knows only the version, so it cannot tell whose a key outside of it is.
+    // A check compares with a version, which has no raw keys. So in a bucket it cannot tell who has written one.
     if !job.mode.is_in_place() || (job.mode == Mode::Check && pass.target.keeps_attributes()) {
         return Ok(());
     }
     pass.at_target.for_each_reported(|entry| {
         let name = &entry.path;
-        // The source may have such an entry too. It then stays left out, since nobody has compared the two.
+        // If the source's report has the same name, the source may have the same entry. Nobody has compared the two, so
+        // the target's entry is left alone.
         if entry.reason != FileReason::Unsupported
             || listing.reason_of(name)?.is_some()
             || (job.is_volume && name == LOST_AND_FOUND)
@@ -66,10 +67,12 @@ fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
     let can_name = if capabilities.has_directories() {
         skipped::is_special_file(entry) || (entry.message == NOT_UTF8 && capabilities.is_local)
     } else {
-        // A version does not say which other keys its source has.
+        // When a given version is copied, the source's other keys are unknown, so none can be shown to be missing
+        // there.
         pass.job.source_root.is_none()
     };
-    // A file of the source takes the entry's place anyway, and a marker stands for the source's directory.
+    // No removal is needed if a file of the source replaces the entry, or if the entry is the marker of a directory
+    // that the source has.
     let is_replaced = row.is_some_and(|row| !row.entry.is_directory());
     let marked =
         entry.path.strip_suffix('/').map(|directory| pass.listing.entry_named(directory)).transpose()?.flatten();
@@ -87,7 +90,7 @@ fn is_removable(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Resu
 
 fn plan_removal(pass: &Pass, entry: &ReportedFile, row: Option<&Listed>) -> Result<(), TransferError> {
     let mut is_in_the_way = false;
-    // In a bucket, no key keeps another from being written.
+    // Only in a folder can the entry be in the way. In a bucket, no key prevents another from being written.
     if pass.target.capabilities().has_directories() {
         if let Some(directory) = row {
             pass.steps.add_obstacle(&directory.path)?;

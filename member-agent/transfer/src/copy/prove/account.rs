@@ -55,7 +55,8 @@ pub(crate) fn finish(
         if is_refused_removal(file.reason, row.as_ref(), there.as_ref()) {
             return Ok(());
         }
-        // What the listing has left out, or has only as a directory, is not in its sums yet.
+        // A listed file has been counted as equal, which is now corrected. An entry that the listing has left out, or
+        // has only as a directory, has not been counted at all.
         let is_listed = row.is_some_and(|row| !row.entry.is_directory());
         if is_listed {
             account.equal -= 1;
@@ -63,8 +64,8 @@ pub(crate) fn finish(
             account.source += 1;
         }
         account.add(class, 1);
-        // A key that is left out is reported under its own name, and not under the path that a listing has for it. So
-        // is a file that is a raw key only at the target.
+        // The report names a raw key by the key itself, whereas the target's listing has it under an escaped path. So
+        // look for it there too, as for a failed file that is a raw key only at the target.
         let may_be_key = file.reason == FileReason::Unsupported || (is_listed && file.reason.is_failure());
         let has_key = may_be_key && at_target.get_raw(&file.path)?.is_some();
         let has_entry = has_key || there.is_some_and(|there| !there.entry.is_directory());
@@ -75,7 +76,8 @@ pub(crate) fn finish(
     account.lost_attributes = report.files.count(FileReason::MetadataDropped);
     account.record(&report.changes);
     if report.stopped_by.is_some() || !pass.job.mode.is_in_place() {
-        // The removals in such a report were only planned, or are those since the previous copy.
+        // The report's removals were only planned, or are counted against the previous copy. The account needs those
+        // that this pass has carried out.
         account.removed = pass.tally().all_removed();
     }
     if !account.adds_up() {
@@ -92,7 +94,7 @@ pub(crate) fn report_losses(pass: &Pass) -> Result<(), TransferError> {
         let Some((last, _)) = page.last() else { return Ok(()) };
         after = Some(last.clone());
         for (path, message) in page {
-            // A plan's row says that the file would be written again, which may mend it.
+            // If a dry run has reported the file, the real pass would write it again, which may restore its attributes.
             let is_planned = pass.job.dry_run && pass.listing.reported(&path)?.is_some();
             if !is_planned && pass.listing.get(&path)?.is_some() {
                 pass.report(&path, FileReason::MetadataDropped, &message)?;
@@ -129,7 +131,8 @@ impl Extras<'_> {
             || (row.is_none() && raw_keys::is_raw(path) && listing.has_left_out(path)?)
             || verbatim::is_copy_of_failed_file(self.pass, path)?;
         if is_lacking || row.is_some_and(|row| row.entry.is_directory() == is_directory) {
-            // What the source has in such a directory is unknown, unless only an object of the same name is left out.
+            // If the source could not provide this directory, its contents there are unknown, and its row in the report
+            // covers them. That does not apply if the row is only about an object of the same name.
             let hides_entries =
                 |reason: &FileReason| is_directory && is_lacking && (row.is_none() || reason.is_failure());
             self.enclosing.extend(own_row.filter(hides_entries).map(|reason| (path.clone(), reason)));
@@ -195,7 +198,7 @@ impl Extras<'_> {
 
     /// Counts a row of the target's own report if it is an entry that listings cannot hold, such as a special file.
     fn add_unlisted(&mut self, file: &ReportedFile) -> Result<(), TransferError> {
-        // The row may be older than the pass, which has written a file in its place.
+        // The row may be out of date, because this pass may have written a file in the entry's place.
         let is_replaced = self.at_target.entry_named(&file.path)?.is_some_and(|there| !there.entry.is_directory());
         let is_volumes_own = self.pass.job.is_volume && file.path == LOST_AND_FOUND;
         if file.reason != FileReason::Unsupported || is_replaced || is_volumes_own {

@@ -23,7 +23,7 @@ pub(crate) struct Feed {
     pub(crate) target: oneshot::Sender<Listing>,
 }
 
-/// Dropping it says that the source's listing is complete.
+/// Sends the pages of the source's listing to the write stage. Dropping it signals that the listing is complete.
 pub(crate) struct SourceFeed {
     pages: mpsc::Sender<Page>,
     totals: watch::Sender<Totals>,
@@ -49,7 +49,7 @@ pub(crate) fn channel() -> (Feed, Arrivals) {
 impl SourceFeed {
     pub(crate) fn offer(&self, listing: &Listing, rows: Vec<Listed>) {
         self.totals.send_modify(|totals| *totals = rows.iter().fold(*totals, |sum, row| sum.plus(row.entry.totals())));
-        // The queue is full, or the pass writes nothing ahead.
+        // An error is ignored. It means that the queue is full, or that the pass writes nothing before its plan.
         let _ = self.pages.try_send(Page { listing: listing.clone(), rows });
     }
 }

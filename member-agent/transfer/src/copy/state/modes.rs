@@ -34,12 +34,14 @@ enum Stated {
 }
 
 impl Pass {
-    /// Modes count as stated if the target takes the version's modes in any case.
+    /// Which entries of the row's source have a mode of their own. It is all of them unless the pass updates a folder
+    /// in place, because every other target takes the version's modes as they are.
     fn stated_modes(&self, row: &Listed) -> Stated {
         let keeps_modes = self.job.mode.is_in_place() && self.target.capabilities().has_directories();
         let Some(mount) = self.sources.get(row.mount).filter(|_| keeps_modes) else { return Stated::All };
         let backend = self.job.sources.get(row.mount).and_then(|source| backends::of_uri(&source.location.uri));
-        // Of the backends that are only read, only a claim has a file system behind it.
+        // Read-only backends, such as web servers, report no real modes. The exception is a Kubernetes claim, which has
+        // a file system behind it.
         let is_server =
             |backend: &Backend| backend.writes == Writes::Nothing && !matches!(backend.authority, Authority::Claim);
         if backend.is_some_and(is_server) {
@@ -80,7 +82,8 @@ impl Pass {
         Ok(if is_stated { *file } else { File { mode, ..*file } })
     }
 
-    /// If the source cannot tell, the answer is no, which opens no file to anybody.
+    /// Asks the source whether an object's metadata has a mode. If the source cannot tell, the answer is no, so the
+    /// target's file keeps its mode or obeys the umask.
     async fn has_mode(&self, row: &Listed) -> Result<bool, TransferError> {
         let (backend, path) = self.source(row);
         match backend.attributes(&path).await {

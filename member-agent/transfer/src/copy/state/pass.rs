@@ -56,7 +56,8 @@ impl From<TransferError> for FileError {
 }
 
 impl Previous {
-    /// A job that works in place uses the last copy of its series only if that copy is the job's own target.
+    /// Opens the last complete copy of the job's series. A job that works in place uses it only if it is the job's own
+    /// target.
     fn of(job: &CopyJob, journal: &Journal) -> Result<Option<Self>, TransferError> {
         let last = job.series.as_ref().map(|series| journal.last_of(series)).transpose()?.flatten();
         let last = last.filter(|(_, uri)| !job.mode.is_in_place() || *uri == job.target.redacted());

@@ -270,7 +270,7 @@ impl Steps {
         };
         let to = to.as_str();
         match like {
-            // The `+` keeps SQLite on the index of digests.
+            // The `+` stops SQLite from using an index for `planned_for`, so that it uses the index of digests.
             Resemblance::Digest(digest) => pair("+planned_for IS NULL AND digest = ?2", params![to, digest.as_bytes()]),
             Resemblance::SourceTag(tag) => pair("planned_for IS NULL AND source_tag = ?2", params![to, tag]),
             Resemblance::SizeAndTime(size, time) => {
@@ -342,7 +342,7 @@ impl Steps {
         })
     }
 
-    /// How many more files were paired than turned out to be renamed.
+    /// How many files the plan took for renamed that have turned out not to be.
     pub(crate) fn wrong_pairs(&self) -> Result<u64, TransferError> {
         let sql = "SELECT MAX(0, COUNT(planned_for) - COALESCE(SUM(renamed), 0)) FROM removals";
         self.writes

@@ -34,8 +34,9 @@ const MARKER_LEFT_OUT: &str = "this directory marker is not copied through a rel
 /// The planned removals of Fluvial's own entries, as a table of SQL.
 const OWN_REMOVALS: &str = "(SELECT key, path FROM removals WHERE key NOT IN (SELECT key FROM owners))";
 
-/// Makes both ends list their raw keys, if the pass can copy them. Tables of owners hold none, and
-/// [`version_keys`](crate::copy::list::version_keys) decides for versions.
+/// Makes both ends list their raw keys, if the pass can copy them. A pass that keeps owners cannot, because a table of
+/// owners holds no raw keys. For a pass that copies a given version, [`version_keys`](crate::copy::list::version_keys)
+/// decides instead.
 pub(crate) fn allow(Run { job, sources, target, .. }: &Run) {
     if job.source_root.is_none() && job.mode != Mode::Check && !job.options.keep_owners {
         let target: Arc<dyn Reader> = target.clone();
@@ -59,7 +60,7 @@ pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
     if let Some(previous) = pass.previous.as_ref().and_then(|previous| Objects::behind(&*previous.backend)) {
         previous.allow_raw_keys();
     }
-    // A kept listing was checked before, except where it has changed.
+    // A listing that was kept from the last pass has been checked before, so only its changed paths need checking.
     if let Some(mut changed) = pass.listing.changed(MAX_CHANGES)? {
         changed.retain(|path| raw_keys::is_raw(path));
         let paths = changed.clone();
@@ -77,8 +78,8 @@ pub(crate) async fn prepare(pass: &Arc<Pass>) -> Result<(), TransferError> {
     recognize_own(pass).await
 }
 
-/// Forgets the copied keys among `paths` that neither end has any more. No step would, and a later check of the old source
-/// would report them as removed since the cutover.
+/// Removes from the journal the raw keys among `paths` that neither end has any more. No planned step would do that,
+/// and a later check of the old source would report them as removed since the cutover.
 fn forget_if_gone(pass: &Pass, paths: Vec<RelativePath>) -> Result<(), TransferError> {
     let mut gone = Vec::new();
     for path in paths {
@@ -203,13 +204,14 @@ pub(crate) fn stays(pass: &Pass, there: &Listed) -> Result<bool, TransferError> 
         return Ok(true);
     }
     if let Some(name) = raw_keys::shadowed_path(&there.path) {
-        // The source's object is a file of the tree again, and is written as such once the directory has gone.
+        // If the source has this name as an ordinary file again, the key stays. The file is written over it once the
+        // directory of that name has gone.
         return has_file(pass, &name);
     }
     let Some(directory) = raw_keys::marked_directory(&there.path) else { return Ok(false) };
     match listing.get(&directory)? {
         Some(_) => stands_for_directory(pass, &there.path),
-        // Somebody else's directory is reported as a whole.
+        // The marker of somebody else's directory stays, because that directory is reported as a whole.
         None => Ok(job.mode.rules().is_some_and(|rules| !rules.delete_foreign)
             && journal.done_file(&job.id, &directory)?.is_none()
             && journal.done_file(&job.id, &there.path)?.is_none()
@@ -275,7 +277,7 @@ pub(crate) fn is_own_marker(pass: &Pass, there: &Listed) -> Result<bool, Transfe
 
 /// Whether a pass with raw keys has written this key, which the listing of the present pass leaves out.
 pub(crate) fn is_recorded(pass: &Pass, key: &str) -> Result<bool, TransferError> {
-    // The report of a listing has escaped the keys that begin with the reserved name.
+    // A listing's report has a key in escaped form if the key begins with `RAW_KEYS`, so decode it first.
     let Some(path) = raw_keys::path_of(raw_keys::key_of(key).as_deref().unwrap_or(key)) else { return Ok(false) };
     Ok(pass.journal.done_file(&pass.job.id, &path)?.is_some() || pass.in_previous(&path)?.is_some())
 }
@@ -320,7 +322,8 @@ pub(crate) fn keeps_marker(pass: &Pass, directory: &RelativePath, mode: u32) -> 
     let Some(marker) = raw_keys::marker_of(directory).filter(|_| exists) else { return Ok(false) };
     match pass.journal.done_file(&pass.job.id, &marker)? {
         Some(DoneFile { entry: Entry::File(file), .. }) if file.mode == mode => Ok(true),
-        // The marker is about to lose its attributes, which its tag would not show to a later pass.
+        // Rewriting the marker drops its attributes without changing its tag. Forget its record, or a later pass would
+        // take it for an intact copy.
         Some(_) => pass.journal.forget_files(&pass.job.id, &[marker]).map(|()| false),
         None => Ok(false),
     }
@@ -339,8 +342,8 @@ pub(crate) fn note_plain_marker(pass: &Pass, row: &Listed) -> Result<(), Transfe
     Ok(())
 }
 
-/// Returns the plan without its markers if it removes too many files then. Markers that stay must not make the loss of
-/// most files look small.
+/// Returns the plan's counts without directory markers, if only those counts break the limit on removals. Markers that
+/// stay must not make the loss of most files look small.
 pub(crate) fn without_markers_if_refused(pass: &Pass, planned: Changes) -> Result<Changes, TransferError> {
     let Some(rules) = pass.job.mode.rules().filter(|_| planned.removed > 0 && bucket(pass).is_some()) else {
         return Ok(planned);

@@ -190,9 +190,9 @@ fn leave_to_plan(
     error: FileError,
 ) -> Result<(), TransferError> {
     match error {
-        // The outage has been waited for already.
+        // The write has already waited as long as it may for the outage to end, so the pass fails.
         FileError::Other(error) if error.is_transient() => return Err(error),
-        // Other files would probably fail too, after they have been read for nothing.
+        // The error is not about this file alone. Stop writing ahead, or other files would be read only to fail too.
         FileError::Other(error) if !error.refuses_file() => ahead.cancel(),
         _ => {}
     }

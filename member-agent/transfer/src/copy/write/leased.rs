@@ -57,7 +57,8 @@ impl Writer {
             if machines_for(work) > 1 { self.keep_nodes(cluster, work).await } else { std::future::pending().await }
         };
         let written = tokio::select! {
-            // If the amount is known already, the pool must be there before the first transfer.
+            // `keep_nodes` is polled first. If the amount of work is known already, the pool then exists before the
+            // first transfer.
             biased;
             never = Box::pin(keep_nodes) => match never {},
             written = write => written,
@@ -142,10 +143,11 @@ impl Writer {
         }
     }
 
-    /// Commits are written after the nodes have left, so that no late write can put one out of order.
+    /// Returns the pool of nodes, if other machines may copy this row. A table's commits are written only after the
+    /// nodes have left, so that no late write can put one out of order.
     fn pool_for(&self, row: &Listed) -> Option<&Arc<Pool>> {
         let pool = self.pool.get()?;
-        // The backends of other nodes would take the path of a raw key literally.
+        // Raw keys stay on this machine, because the backends of other nodes would take their escaped paths literally.
         if self.pass.tables.commit(row).is_some() || raw_keys::is_raw(&row.path) {
             return None;
         }

@@ -36,8 +36,8 @@ pub(crate) async fn probe(pass: &Arc<Pass>) -> Result<(), TransferError> {
     Ok(())
 }
 
-/// Refuses the writes that an edited object is in the way of, since no removal takes such an object. A folder refuses them
-/// itself, but a bucket takes `a` beside `a/b`, and may then list only one of the two.
+/// Refuses the writes that are blocked by an object which somebody has edited, since such an object is never removed. A
+/// folder refuses those writes itself, but a bucket accepts `a` beside `a/b`, and may then list only one of the two.
 async fn refuse_edited(pass: &Arc<Pass>) -> Result<(), TransferError> {
     if pass.job.mode.is_exact() || pass.target.capabilities().has_directories() {
         return Ok(());

@@ -130,7 +130,7 @@ fn optional(written: Result<Option<Written>, TransferError>) -> Result<Option<Wr
     }
 }
 
-/// The work on an entry that was found equal.
+/// The counts for one entry that was compared and found equal.
 fn compared() -> Changes {
     Changes { compared: 1, ..Changes::default() }
 }
@@ -176,7 +176,7 @@ impl Writer {
     /// have reserved the memory.
     pub(crate) async fn reads_back(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<bool, TransferError> {
         self.pass.bypass_page_cache(path).await?;
-        // One extra byte shows trailing data.
+        // Ask for one byte more than the size, which shows whether the file has trailing data.
         let back = self.pass.target.read(path, Some(tag), 0, file.size + 1).await?;
         Ok(Some(hash(back, Digest::of).await?) == file.digest)
     }
@@ -206,7 +206,7 @@ impl Writer {
                 _ => Ok(false),
             };
         }
-        // An unfinished upload is resumed.
+        // A file with an unfinished upload is not reused, so that the upload is resumed.
         if candidates.is_empty() || self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(false);
         }
@@ -417,7 +417,8 @@ impl Writer {
         if !differs {
             self.pass.journal.forget_loss(&self.pass.job.id, &row.path)?;
         }
-        // A marker has nothing but its attributes, so taking it over as it is would save nothing.
+        // An equal object that another tool wrote keeps its own attributes, which saves a transfer. A directory marker
+        // is rewritten anyway, because it has no contents to transfer.
         if differs && candidates.intact().is_none() && raw_keys::marked_directory(&row.path).is_none() {
             let why = "an equal object was taken over with the content type, metadata and tags that it had";
             return self.pass.report(&row.path, FileReason::MetadataDropped, why).map(|()| false);
@@ -441,7 +442,7 @@ impl Writer {
                 Err(TransferError::Denied { .. } | TransferError::Changed { .. }) => return Ok(false),
                 tag => tag?,
             };
-            // Only a folder's listing has modes.
+            // A change of mode can be reported only for a folder, because a store's listing has no modes.
             if let (Entry::File(old), Detail::Full) = (&there.entry, self.pass.target.verify_detail())
                 && old.mode != written_mode(kept.mode)
             {

@@ -76,7 +76,7 @@ impl Writer {
         candidates: &Candidates,
     ) -> Result<Option<Copied>, FileError> {
         let Some(target) = self.pass.proving_store(row) else { return Ok(None) };
-        // A transfer that has begun is resumed.
+        // A transfer that has begun is resumed instead of being replaced by a server-side copy.
         if self.pass.journal.upload(&self.pass.job.id, &row.path)?.is_some() {
             return Ok(None);
         }

@@ -33,7 +33,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    /// `is_used` is false for sources that cost nothing to read again.
+    /// Opens a job's spool. `is_used` is false for sources that cost nothing to read again.
     pub(crate) fn open(journal: &Journal, job: &str, is_used: bool) -> Self {
         let directory = directory(journal, job);
         Self { has_leftovers: is_used && directory.exists(), directory, is_used, last_delivery: Instant::now().into() }
@@ -107,7 +107,7 @@ impl Spool {
     }
 }
 
-/// All spools are in one directory beside the journal, which the agent keeps from users.
+/// The directory of a job's spool. All spools are below one directory beside the journal, which users may not read.
 fn directory(journal: &Journal, job: &str) -> PathBuf {
     journal.file().with_file_name("spool").join(&blake3::hash(job.as_bytes()).to_hex()[..16])
 }

@@ -25,7 +25,7 @@ const DELTAS: usize = 16;
 
 pub(crate) struct Writer {
     pub(crate) pass: Arc<Pass>,
-    /// Set while there is no plan yet. It is cancelled to leave all further files to the plan.
+    /// Set while files are written before the plan exists. Cancelling it leaves all further files to the plan.
     pub(super) ahead: Option<CancellationToken>,
     /// Whether the target had no entry when the pass began. No file need then be looked up in its listing or in the plan.
     pub(super) has_empty_target: bool,
@@ -136,7 +136,8 @@ impl Writer {
         }
         let reported = self.pass.listing.row_of(file.path.as_str())?;
         let loss = reported.filter(|row| row.reason == FileReason::MetadataDropped).map(|row| row.message);
-        // What a folder's file loses is reported by every listing. What an object loses shows only when it is written.
+        // An object's lost attributes show only when it is written, so one that was merely compared keeps its recorded
+        // loss. A folder's losses are found anew by every listing.
         let keeps_loss = work.compared > 0 && self.pass.sources.iter().any(|mount| mount.backend.keeps_attributes());
         Ok(Done::Handled(file, Box::new(Outcome { work, loss, keeps_loss })))
     }

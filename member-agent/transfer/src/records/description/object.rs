@@ -42,7 +42,7 @@ impl Object {
         data.into()
     }
 
-    /// The error continues a sentence that begins with the object's name.
+    /// Parses and checks an object. The error is worded to follow the object's name, as in "is cut off".
     pub(super) fn decode(data: &Bytes) -> Result<Self, String> {
         const MALFORMED: &str = "is malformed";
         let (body, checksum) = data.split_last_chunk::<32>().ok_or("is cut off")?;

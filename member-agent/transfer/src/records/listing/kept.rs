@@ -12,14 +12,14 @@ use rusqlite::params;
 use super::{Listing, SUMS, path_at};
 use crate::TransferError;
 
-/// The table `roots` is dropped so that earlier releases, which look for it, do not use the listing. They would not
-/// maintain the other tables.
+/// The tables of a kept listing. The table `roots` is dropped so that earlier releases, which look for it, do not use
+/// the listing. They would not maintain the other tables.
 const SCHEMA: &str = "
     DROP TABLE IF EXISTS roots;
     DROP TABLE IF EXISTS kept_as;
     CREATE TABLE kept_as (name TEXT NOT NULL, root TEXT NOT NULL, listed_root TEXT NOT NULL);";
 
-/// With recursive triggers, a replacement counts as a deletion too.
+/// The triggers of a kept listing. Recursive triggers are on, so that a replacement counts as a deletion too.
 const TRIGGERS: &str = "
     PRAGMA recursive_triggers = ON;
     CREATE TEMP TRIGGER added AFTER INSERT ON main.entries BEGIN

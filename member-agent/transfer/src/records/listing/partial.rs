@@ -115,7 +115,8 @@ impl Listing {
         let mut raw_prefixes = Vec::new();
         if lists_raw_keys(mounts) {
             for prefix in prefixes {
-                // Such a prefix would also cover the rows of raw keys that were not listed.
+                // A prefix that overlaps `RAW_KEYS` would also match the escaped paths of raw keys that were not listed
+                // again.
                 let covers_raw = RAW_KEYS.starts_with(prefix) || prefix.starts_with(RAW_KEYS);
                 if covers_raw || self.is_below_shadowed(directories_above(prefix).next())? {
                     return Ok(false);

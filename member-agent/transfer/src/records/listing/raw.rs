@@ -37,8 +37,8 @@ fn name_in_report(path: &RelativePath) -> String {
 }
 
 impl Listing {
-    /// The path in the dataset of an entry whose path in its mount is raw. Without raw keys, it is the real name of a
-    /// file, which is reported and left out.
+    /// Returns the path in the dataset of an entry that its source lists below `RAW_KEYS`. If this listing has no raw
+    /// keys, the entry is a real file with that reserved name, and is reported and left out.
     pub(super) fn place_raw(&self, mount: &RelativePath, found: &Found) -> Result<Option<RelativePath>, TransferError> {
         let path = raw_keys::mounted(mount, &found.path).filter(|_| self.has_raw_keys);
         if path.is_none() && !found.entry.is_directory() {
@@ -156,8 +156,8 @@ impl Listing {
         Ok(())
     }
 
-    /// Takes out of the report the empty objects beside a directory whose content type proves that they are its marker.
-    /// A folder loses nothing without them.
+    /// Removes from the report each empty object that has the name of a directory, if its content type shows that it is
+    /// only that directory's marker. A copy in a folder loses nothing without it.
     pub(crate) async fn excuse_typed_markers(&self, mounts: &[OpenMount]) -> Result<(), TransferError> {
         let mut after = String::new();
         loop {

@@ -10,7 +10,7 @@ use super::{Listed, Listing, PAGE, built, put_reported};
 use crate::backend::raw_keys;
 use crate::{BlockStore, TransferError};
 
-/// Few passes name their changes, and the listings of earlier releases lack the table.
+/// Creates the table of named changes on first use. Few passes need it, and the listings of earlier releases lack it.
 const CREATE_NAMED: &str = "CREATE TABLE IF NOT EXISTS named_changes
     (path TEXT NOT NULL, reason TEXT NOT NULL, message TEXT NOT NULL, PRIMARY KEY (path, reason)) WITHOUT ROWID";
 

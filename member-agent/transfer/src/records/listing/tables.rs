@@ -51,7 +51,8 @@ impl Listing {
         while let Some(row) = rows.next()? {
             let is_of_log = || {
                 std::iter::successors(row.path.parent(), RelativePath::parent).any(|above| {
-                    // Iceberg's metadata files may lie beside other things.
+                    // If Iceberg's metadata files lie directly in the table's directory, only the commits there belong
+                    // to the log.
                     logs.get(&Some(above.clone()))
                         .is_some_and(|log| log.directory != above || Commit::at(&row.path).is_some())
                 })

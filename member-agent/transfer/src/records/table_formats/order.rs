@@ -103,7 +103,7 @@ pub(crate) fn to_remove(commits: Vec<Planned>, newest: impl Fn(&Commit) -> Optio
         let (expired, others): (Vec<_>, Vec<_>) = table.iter().partition(is_expired);
         // A checkpoint replaces a Delta log's earlier commits, so they can be removed in one wave.
         let expired = if table[0].1.format.name == DELTA { vec![paths(expired)] } else { in_turn(expired) };
-        // This order is backwards, because all waves are reversed below.
+        // Build the waves in reverse here, because the whole list is reversed below.
         expired.into_iter().rev().chain(in_turn(others)).collect()
     });
     waves.reverse();

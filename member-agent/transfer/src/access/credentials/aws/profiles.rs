@@ -34,7 +34,8 @@ pub(super) struct Profiles {
 }
 
 impl Profiles {
-    /// A profile that is named, here or by a variable, must exist.
+    /// Reads AWS's config and credentials files, and chooses the profile. A profile that is `named`, or that a variable
+    /// names, must exist.
     pub(super) fn load(host: &Host, named: Option<String>) -> Result<Self, Failure> {
         let config = host.var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());
         let keys = host.var("AWS_SHARED_CREDENTIALS_FILE").unwrap_or_else(|| "~/.aws/credentials".to_owned());
@@ -108,8 +109,9 @@ impl Profiles {
         SOURCES.iter().any(|name| self.get(name).is_some())
     }
 
-    /// The files are part of the identity, so that new work sees a change at once. Each renewal reads them again, so
-    /// that running work gets rotated keys.
+    /// Returns the provider of the chosen profile's credentials. The contents of the files are part of its identity in
+    /// the cache, so that new work sees a change at once. Each renewal reads the files again, so that running work gets
+    /// rotated keys.
     pub(super) fn provider(&self, sts: Sts) -> Provider {
         Provider::new(format!("AWS profile {:?}", self.chosen), (self.clone(), sts), |host, (opened, sts)| async move {
             let current = Self::load(&host, Some(opened.chosen))?;
@@ -121,7 +123,7 @@ impl Profiles {
     fn source(&self, host: &Host, name: &str, sts: &Sts, through: &[&str]) -> Result<Source, Failure> {
         let get = |setting: &str| self.setting("profile", name, setting);
         let keys = Keys::find(KEYS, get).map_err(Failure::refused)?;
-        // A source profile's keys come before its role, so a profile can be its own source.
+        // If a source profile has both keys and a role, its keys are used. That lets a profile be its own source.
         let role = if through.is_empty() || keys.is_none() { get("role_arn") } else { None };
         let Some(arn) = role else {
             return match (keys, get("credential_process")) {

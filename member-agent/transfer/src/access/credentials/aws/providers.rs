@@ -144,7 +144,8 @@ pub(super) fn container(host: &Host) -> Result<Option<Provider>, Failure> {
     }
     Ok(Some(Provider::new("AWS container credentials", url, |host, url| async move {
         let mut provider = ECSCredentialProvider::new().with_endpoint(url);
-        // The file comes before AWS_CONTAINER_AUTHORIZATION_TOKEN, which the provider would prefer.
+        // The token file takes priority over AWS_CONTAINER_AUTHORIZATION_TOKEN. The provider would prefer the variable
+        // unless it is given the file.
         if let Some(file) = host.var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
             provider = provider.with_auth_token_file(file);
         }

@@ -24,7 +24,7 @@ pub(super) async fn refresh(host: &Host, session: &str, oidc: &str) -> Result<()
     }
     match renewed(host, cached, oidc).await {
         Ok(token) => host.replace(&path, &token.to_string()),
-        // The old token may have some minutes left, or somebody else has renewed it meanwhile.
+        // A failed renewal does no harm if the old token is still valid, or somebody else has renewed it meanwhile.
         Err(_) if lasts(&read(host, &path)?, Duration::ZERO) => Ok(()),
         Err(Failure { kind: Kind::Refused, why }) => Err(Failure::refused(format!("it has expired ({why}); {LOG_IN}"))),
         Err(failure) => Err(failure),

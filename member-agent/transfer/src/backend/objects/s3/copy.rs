@@ -55,7 +55,8 @@ pub(in crate::backend::objects) struct Copying<'a> {
 }
 
 impl Copying<'_> {
-    /// Without `attributes`, the copy keeps those of the source.
+    /// Copies the object, in one request if it is small enough and otherwise in parts. Without `attributes`, the copy
+    /// keeps those of the source.
     pub async fn run(&self, attributes: Option<&Attributes>) -> Result<Created, TransferError> {
         let Self { client, from, source, .. } = *self;
         let most = client.dialect.s3_api().max_copy_bytes;

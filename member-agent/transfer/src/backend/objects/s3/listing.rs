@@ -134,7 +134,8 @@ async fn fetch(request: &Request<'_>, root: &str) -> Result<Listing, TransferErr
     listing.ok_or_else(|| request.malformed("a list that cannot be parsed"))
 }
 
-/// One page of keys, or with a `delimiter` of one level. It may be empty although more follow.
+/// Lists one page of keys, or of one directory level if there is a `delimiter`. A page may be empty although more
+/// follow.
 pub(in crate::backend::objects) async fn page(
     client: &Client,
     KeyRange { prefix, after, token }: &KeyRange,
