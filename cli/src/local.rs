@@ -152,6 +152,7 @@ impl Federation {
         let FederationConfig { data_dir, hubs: count, engines, listen, mut catalog, separate_teams, purpose, .. } =
             config;
         let data_dir = std::path::absolute(&data_dir).with_context(|| format!("finding {}", data_dir.display()))?;
+        // The fleet's own files hold its keys and state, so agents must not treat them as part of a dataset.
         let hubs = (1..=MAX_HUBS).map(|number| hub_dir(&data_dir, number));
         hubs.chain(["members", "kubeconfig", "start.lock", "up.log", "up.pid"].map(|name| data_dir.join(name)))
             .for_each(|path| own_files::protect(&path));
@@ -170,6 +171,7 @@ impl Federation {
              accessgrant open --dry-run`",
             data_dir.display()
         );
+        // The first hub's port is bound here, because the address that it gets must be known before the hub starts.
         let listen = listen.or((purpose == Purpose::DryRun && existing == 0).then_some(ANY_PORT));
         let mut listener = None;
         let mut moved_to = None;
@@ -180,6 +182,8 @@ impl Federation {
         } else {
             let own = DataDirectory::new(&hub_dir(&data_dir, 1)).record()?.listen;
             let wanted = listen.unwrap_or(own);
+            // Only a single hub on the loopback interface can change its port: no other hub or machine knows its
+            // address.
             if config.may_move && desired == 1 && own.ip().is_loopback() && wanted.ip() == own.ip() {
                 let wanted = if purpose == Purpose::DryRun { ANY_PORT } else { wanted };
                 let bound = port::listen(wanted, listen.is_none()).await?;
@@ -196,6 +200,7 @@ impl Federation {
         let mut hubs = Vec::new();
         for number in 1..=existing.max(1) {
             let mut config = HubConfig::new(hub_dir(&data_dir, number));
+            // `take` gives the listener, and below the PostgreSQL address, to the first hub only.
             config.listener = listener.take().map(Into::into);
             config.names.public_addresses.extend(moved_to.map(|address| address.to_string()));
             config.only_answers = purpose == Purpose::DryRun;
@@ -210,6 +215,7 @@ impl Federation {
                 }
             }
         }
+        // Additional hubs join through the API, so they can be added only now that the existing ones run.
         match Self::complete(&data_dir, &mut hubs, desired, &catalog, purpose).await {
             Ok(client) => Ok(Self {
                 data_dir,
@@ -328,6 +334,7 @@ impl Federation {
         let mut state = agent.state();
         let settled = |state: &UplinkState| !matches!(state, UplinkState::Connecting);
         let reached = tokio::time::timeout(MEMBER_READY, state.wait_for(settled)).await;
+        // Copy the state, because the reference holds a lock on the channel and must not be kept across an await.
         let reached = reached.map(|state| state.map(|state| state.clone()));
         match reached {
             Ok(Ok(UplinkState::Connected { .. })) => {

@@ -15,6 +15,7 @@ mod local;
 mod on_demand;
 mod sbom;
 
+use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -120,20 +121,7 @@ fn main() -> ExitCode {
     let words = fluvial_client::args::command_line();
     let matches = match command().try_get_matches_from(&words) {
         Ok(matches) => matches,
-        Err(error)
-            if error.kind() == ErrorKind::DisplayHelp
-                && let Some(brief) = help::brief(command(), &words) =>
-        {
-            return if output::styled(&brief).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
-        }
-        Err(error)
-            if words.len() == 1
-                && let Some(brief) = help::brief(command(), &words) =>
-        {
-            eprint!("{brief}");
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
-        }
-        Err(error) => help::with_tips(error, &command(), &words).exit(),
+        Err(error) => return show_help_or_usage(error, &words),
     };
     let arguments = parse(&matches).unwrap_or_else(|error| error.exit());
     verbosity::choose(&matches);
@@ -141,19 +129,8 @@ fn main() -> ExitCode {
         background::close_inherited_descriptors();
     }
     fluvial_mount::limit_malloc_arenas();
-    // The default filter silences the client library, which logs errors that it also returns, because a failure should
-    // print only one line. It also hides openraft's warnings of late heartbeats, on which nobody can act.
-    let default = if matches!(arguments.command, Command::Demo(_)) {
-        QUIET_DEMO
-    } else {
-        // openraft logs every failed call to a peer; `fluvial_raft` logs once when a peer goes away and once when it is back.
-        "warn,kube_client=off,s3s=off,openraft=error,openraft::replication::snapshot_transmitter=off"
-    };
     let is_service = arguments.command.is_server() && !matches!(arguments.command, Command::Up(_));
-    let default = if is_service { format!("{default},{MILESTONES}") } else { default.to_owned() };
-    let filter = log_filter(std::env::var(EnvFilter::DEFAULT_ENV).ok().as_deref(), &default);
-    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
+    start_logging(&arguments.command, is_service);
     // Several libraries include a crypto provider, so choose one before any of them uses TLS.
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         eprintln!("error: a TLS provider was installed before ours");
@@ -196,7 +173,8 @@ fn main() -> ExitCode {
                 usage.exit();
             }
             output::error(&format!("{error:#}"));
-            // Other guesses are already refused by the parser.
+            // A command line that was meant for another tool usually fails in the parser, which adds its own tips.
+            // These commands can parse such a line and fail only later.
             if matches!(matches.subcommand(), Some(("dataset" | "ls", rest)) if rest.subcommand_name() != Some("ls")) {
                 for tip in help::tips_for_guess(&command(), &words) {
                     output::aside(&format!("  tip: {tip}"));
@@ -205,6 +183,40 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Answers a command line that the parser did not accept as a command, which includes a request for help.
+fn show_help_or_usage(error: clap::Error, words: &[OsString]) -> ExitCode {
+    if error.kind() == ErrorKind::DisplayHelp
+        && let Some(brief) = help::brief(command(), words)
+    {
+        return if output::styled(&brief).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
+    // Without any arguments the help is shown too, but as a usage error.
+    if words.len() == 1
+        && let Some(brief) = help::brief(command(), words)
+    {
+        eprint!("{brief}");
+        return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
+    }
+    help::with_tips(error, &command(), words).exit()
+}
+
+/// Sends the log to standard error. A service, which is a hub or agent that runs on its own, also logs [`MILESTONES`].
+fn start_logging(command: &Command, is_service: bool) {
+    // The default filter silences the client library, which logs errors that it also returns, because a failure should
+    // print only one line. It also hides openraft's warnings of late heartbeats, on which nobody can act.
+    let default = if matches!(command, Command::Demo(_)) {
+        QUIET_DEMO
+    } else {
+        // openraft logs every failed call to a peer; `fluvial_raft` logs once when a peer goes away and once when it
+        // is back.
+        "warn,kube_client=off,s3s=off,openraft=error,openraft::replication::snapshot_transmitter=off"
+    };
+    let default = if is_service { format!("{default},{MILESTONES}") } else { default.to_owned() };
+    let filter = log_filter(std::env::var(EnvFilter::DEFAULT_ENV).ok().as_deref(), &default);
+    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
 }
 
 /// Runs a command of the client, and starts or watches the local fleet if the command uses that.
@@ -282,7 +294,7 @@ mod tests {
         let root = command();
         let mut open = vec![(vec!["fluvial"], &root)];
         while let Some((path, next)) = open.pop() {
-            let words: Vec<std::ffi::OsString> = path.iter().chain(&["-h"]).map(Into::into).collect();
+            let words: Vec<OsString> = path.iter().chain(&["-h"]).map(Into::into).collect();
             // Without a shortened help, the whole one fits.
             let help = help::brief(root.clone().term_width(100), &words).unwrap_or_default().to_string();
             assert!(help.lines().count() < 24, "{path:?}:\n{help}");
@@ -306,8 +318,7 @@ mod tests {
             ("backup photos --nightly", "--schedule '0 2 * * *'"),
             ("dataset cp photos . --version 2", "NAME@TAG"),
         ] {
-            let words: Vec<std::ffi::OsString> =
-                ["fluvial"].into_iter().chain(line.split(' ')).map(Into::into).collect();
+            let words: Vec<OsString> = ["fluvial"].into_iter().chain(line.split(' ')).map(Into::into).collect();
             let error = command().try_get_matches_from(&words).unwrap_err();
             let text = help::with_tips(error, &command(), &words).to_string();
             assert!(text.contains(tip) && !text.contains("complete-names") && !text.contains("serve-mount"), "{text}");
@@ -321,7 +332,7 @@ mod tests {
         for row in include_str!("guesses.txt").lines().filter(|row| !row.starts_with('#')) {
             let (guess, expected) = row.split_once(" => ").unwrap();
             let words = shell_words::split(&format!("fluvial {guess}")).unwrap();
-            let words: Vec<std::ffi::OsString> = words.into_iter().map(Into::into).collect();
+            let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
             let error = parser.try_get_matches_from_mut(&words).expect_err(guess);
             let text = help::with_tips(error, &root, &words).to_string();
             assert!(text.contains(expected) && !text.contains("hunter2"), "{guess}: {text}");

@@ -188,6 +188,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             }
             install::join(kubeconfig, manifest, timeout).await
         }
+        // A plain machine joins from this process, and keeps its identity in the data directory.
         Command::Join { manifest, data_dir, timeout, .. } => {
             let manifest::Options { hub, token, cluster, .. } = manifest;
             let data_dir = data_dir.context("--data-dir DIR is required: the directory for the agent's files")?;

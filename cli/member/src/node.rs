@@ -304,6 +304,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             metrics,
         } => {
             let in_pod = pod_identity.is_some();
+            // In a pod, no `node join` has run before, so the agent joins now with the identity that the pod was given.
             if let Some((given, node)) = pod_identity.zip(node_name) {
                 let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Node(node) };
                 if !joins(&pod, shutdown_signal()?).await? {
@@ -319,6 +320,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
         }
         Command::Sidecar { claim, show, pod_identity: given, data_dir, tiers, memory, fs_group } => {
             let pod = PodConfig { given, data_dir: data_dir.clone(), joins: Joins::Reader { claim } };
+            // A sidecar's mounts serve only its own pod, so they end with the agent.
             let mounts = AgentConfig { mounts_end: true, pod: Some(pod.clone()), ..AgentConfig::default() };
             run_sidecar(pod, &show, fs_group, AgentConfig { data_dir, tiers, memory, ..mounts }).await
         }
@@ -335,7 +337,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             }
             let (listen, advertise) = (Some(listen), Some(advertise));
             let claims = Some(Claims { folder, given: give.into_iter().collect(), is_writable: writable });
-            let gives = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };
+            // An exporter only serves its claims to other agents, so it needs no cache.
+            let exporter = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };
             serve(AgentConfig { data_dir, listen, advertise, ..gives }).await
         }
         Command::Shows { folder } => match mounted_at(&folder)? {

@@ -84,6 +84,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let is_temporary = purpose == Purpose::DryRun;
     let data_dir = data_dir.map_or_else(|| in_home(DEFAULT_DATA_DIR), Ok)?;
     let mut start_lock = None;
+    // With --detach this function runs twice: the first process starts a second one with the same arguments, and that
+    // one, which has a `parent`, runs the fleet.
     if parent.is_some() {
         nix::unistd::setsid().context("detaching from the terminal")?;
     } else if arguments.detach {
@@ -116,6 +118,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     let federation = tokio::select! {
         started = Box::pin(Federation::start(config)) => started?,
         () = &mut stop => return Ok(()),
+        // Nobody waits for this start any more.
         () = background::orphaned(parent) => return Ok(()),
     };
     let _link = is_for_user.then(|| DefaultKubeconfig::link(federation.kubeconfig()));
@@ -123,6 +126,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         let lock = background::lock_pid_file(&data_dir);
         // Hold the lock until the process exits, so that ports and stores are free when `down` returns.
         std::mem::forget(lock.with_context(|| format!("writing {}", data_dir.join(PID_FILE).display()))?);
+        // From here on the PID file shows that the fleet runs, so other commands need not wait any longer.
         drop(start_lock);
         if parent.is_some() {
             StartLock::release_inherited()?;
@@ -139,6 +143,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     announce(&ready, kubeconfig, "Ctrl-C")?;
     let failure = tokio::select! {
         () = stop => None,
+        // A dry run's fleet ends with the command that started it; any other fleet outlives that command.
         () = background::orphaned(parent), if is_temporary => None,
         failure = federation.failed() => Some(failure),
         never = Box::pin(federation.keep_kubeconfig()) => match never {},

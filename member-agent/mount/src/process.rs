@@ -173,6 +173,7 @@ struct RunningSession {
 pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), ProcessError>> {
     async move {
         let data_dir = socket.parent().unwrap_or(Path::new("."));
+        // Lock the mount before connecting, so that two processes never serve it.
         let claimed = MountLock::take(data_dir, &mount).await;
         let claim = claimed.map_err(|source| ProcessError::MountLock { mount: mount.clone(), source })?;
         let connected = connect(&socket, &mount, false, &[]).await;
@@ -197,6 +198,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         else {
             return Err(ProcessError::NoWelcome);
         };
+        // The agent attaches the FUSE device only if this process takes over the mount from an earlier one.
         let table =
             if file.is_some() && targets.is_none() { Some(receive_open_files(&connection).await?) } else { None };
         let nodes = Nodes::new(BlockStore::open_for_reading(&blocks).map_err(ProcessError::Blocks)?);
@@ -236,6 +238,7 @@ pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), Proc
         if let Served::WriteTargets(probe, ..) = &served {
             probe.notify_by(notifier.clone());
         }
+        // The mount's device number later tells this mount from others at the same directory.
         let listed = device::mounted_at(&directory).ok().flatten().filter(|line| line.fs_type == device::FS_TYPE);
         let spool = consumer.map(|consumer| Arc::new(Spool::new(data_dir, *consumer, served.usage().clone())));
         let process = Process {

@@ -140,6 +140,7 @@ impl Context {
         self.volumes.wait_for_sync().await && self.claims.wait_for_sync().await
     }
 
+    /// Registers one Dataset with the hub, binds or removes its claim, and writes its status and that of its runtime.
     async fn reconcile(&self, object: &DynamicObject) -> Result<Action, Error> {
         if !self.wait_for_sync().await {
             return Ok(Action::requeue(RETRY));
@@ -152,6 +153,8 @@ impl Context {
         if dataset::is_applied_over_placed(&dataset) {
             return self.hand_over_to_user(&dataset).await.map(|()| Action::requeue(RETRY));
         }
+        // Two sorts of Dataset take a shorter path: those that only refer to another Dataset, and those that an
+        // existing Fluid installation serves.
         match shared::refers_to(&dataset) {
             Some(_) if self.service == Service::Fluids => return Ok(Action::await_change()),
             Some(other) => return self.show(object, &dataset, other).await,
@@ -169,6 +172,7 @@ impl Context {
             dataset.spec.owner =
                 served_by.as_ref().and_then(|(_, it)| RunAs::deserialize(&it.data["spec"]["runAs"]).ok());
         }
+        // A failure here is returned only at the end, so that the claim and the statuses are still updated.
         let exporter = self.reconcile_pvc_exporter(&dataset).await;
         let Some(choice) = &self.choose_engine(&dataset, served_by.as_ref()) else { return Ok(Action::requeue(RETRY)) };
         show_as_profile_would(&mut dataset, served_by.as_ref().map(|(kind, _)| kind.kind.as_str()), choice);
@@ -178,6 +182,7 @@ impl Context {
             (bound.engine, bound.settings) = (Some(engine.name.clone()), Some(engine.settings.clone()));
         }
         let runtime = bound.as_ref();
+        // A Dataset that the hub placed here is already known there, under the same name.
         let known_as = if is_from_hub(&dataset) { Ok(meta.name.clone()) } else { self.offer(&dataset, runtime).await };
         let dataset_states = self.dataset_states();
         let dataset_state =
@@ -185,9 +190,11 @@ impl Context {
         if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &known_as, dataset_state) {
             return exporter.map(|_| Action::requeue(RETRY));
         }
-        let checks_exporter = claims::needs_exporter(&dataset)
-            && dataset_state
-                .map_or(runtime.is_some(), |it| it.problem.is_some() || it.lacks_exporter || it.cache.is_none());
+        // Look for a problem with the exporter's pod only while the dataset is not being served normally.
+        let is_in_trouble =
+            |state: &DatasetState| state.problem.is_some() || state.lacks_exporter || state.cache.is_none();
+        let checks_exporter =
+            claims::needs_exporter(&dataset) && dataset_state.map_or(runtime.is_some(), is_in_trouble);
         let surroundings = Surroundings {
             exporter: match &exporter {
                 Ok(Some(obstacle)) => Some(obstacle.clone()),
@@ -199,8 +206,8 @@ impl Context {
                 .get(&(meta.namespace.clone(), meta.name.clone()))
                 .is_some_and(DatasetState::is_placed_by_hub),
         };
-        let (showing, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
-        let served = showing.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
+        let (referrers, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
+        let served = referrers.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
         let referencing_datasets: Vec<String> = served.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         let (known, referencing_datasets) = (known_as.as_deref(), referencing_datasets.as_slice());
         let inputs = Inputs {
@@ -224,7 +231,8 @@ impl Context {
             return Ok(Action::requeue(pause.min(again)));
         }
         self.write_statuses(object, &inputs, served_by.as_ref()).await?;
-        for referrer in &showing {
+        // The Datasets that refer to this one derive their status from it.
+        for referrer in &referrers {
             self.wake(&referrer.name).await;
         }
         exporter?;

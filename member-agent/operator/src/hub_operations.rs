@@ -110,6 +110,7 @@ impl Context {
         })
     }
 
+    /// Passes an operation that was created in the cluster on to the hub, and copies the hub's status back to it.
     async fn operate<O: HubOperation>(&self, object: &DynamicObject) -> Result<Action, Error> {
         let (own, _) = tolerant::object::<O>(&serde_json::to_value(object)?)?;
         let meta = own.meta();
@@ -131,6 +132,7 @@ impl Context {
             }
             return Ok(Action::await_change());
         }
+        // `runAfter` names an operation in this cluster, so the hub gets this one only when that has completed.
         let dependency_state = self.dependency_state(O::KIND, &own).await;
         if !dependency::check(next.operation_status_mut(), dependency_state.as_ref(), now()) {
             self.update_status(object, &own, next).await?;
@@ -163,6 +165,7 @@ impl Context {
                     idle(&mut next, OperationPhase::Failed, Reason::Refused, &message, now());
                     POLL_INTERVAL
                 }
+                // These two refusals are temporary, so the operation keeps its phase.
                 Err(Refusal::Busy(message)) => {
                     idle(&mut next, own.phase(), Reason::Waiting, &message, now());
                     RETRY

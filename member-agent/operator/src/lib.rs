@@ -159,6 +159,8 @@ async fn run_controllers(
     served: &BTreeSet<String>,
 ) {
     let is_served = |kind: &str| served.contains(kind);
+    // Each watch yields a cache of its objects, which goes into the shared context, and a stream of changes, which
+    // wakes one controller.
     let watch = |info| {
         let kind = resource(info);
         let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
@@ -171,15 +173,16 @@ async fn run_controllers(
     let ((volumes, of_volumes), (claims, of_claims)) = (informer::volumes(&client), informer::claims(&client));
     let (reconcile_trigger, waiting) = mpsc::channel(WAITING);
     let mut operations = Operations::default();
-    let mut operated = |kind: OperationKind, info: &'static KindInfo| {
+    // Operations are watched only if the cluster has their kind and Fluid does not run them.
+    let mut watch_operations = |kind: OperationKind, info: &'static KindInfo| {
         let (_, known, touched) = (service == Service::Ours && is_served(info.kind)).then(|| watch(info))?;
         operations.add(kind, known);
         Some(touched)
     };
-    let of_loads = operated(OperationKind::DataLoad, &DataLoad::INFO);
-    let of_migrations = operated(OperationKind::DataMigrate, &DataMigrate::INFO);
-    let of_backups = operated(OperationKind::DataBackup, &DataBackup::INFO);
-    let of_processes = operated(OperationKind::DataProcess, &DataProcess::INFO);
+    let of_loads = watch_operations(OperationKind::DataLoad, &DataLoad::INFO);
+    let of_migrations = watch_operations(OperationKind::DataMigrate, &DataMigrate::INFO);
+    let of_backups = watch_operations(OperationKind::DataBackup, &DataBackup::INFO);
+    let of_processes = watch_operations(OperationKind::DataProcess, &DataProcess::INFO);
     let context = Arc::new(Context {
         client: client.clone(),
         agent,
@@ -216,6 +219,7 @@ async fn run_controllers(
         hub_operations::run::<DataBackup>(context.clone(), of_backups),
         processes::run(context.clone(), of_processes),
         async {
+            // Where Fluid serves the Datasets, nodes, claims and pods are left to it.
             if service == Service::Ours {
                 let (nodes, of_nodes) = informer::nodes(&client);
                 tokio::join!(

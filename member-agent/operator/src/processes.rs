@@ -147,6 +147,7 @@ impl Context {
     ) -> Result<Duration, Error> {
         use OperationPhase::{Failed, Paused};
         let (meta, name) = (&process.metadata, job_name(process));
+        // A process that has started once had a Job. Creating another would run it a second time.
         if status.started_time.is_some() {
             let message = format!("its Job {name} was deleted before it finished");
             status.finish(Failed, Reason::JobDeleted, &message, now());
@@ -180,6 +181,8 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
+        // A script's container is built here, so it must be fitted to the namespace's rules. A user's own pod spec is
+        // left as written.
         if fluvial_model::operations::process::processor(&process.spec).script.is_some() {
             self.make_admissible(process, &claim, &mut job["spec"]["template"]["spec"]["containers"][0]).await?;
         }

@@ -136,6 +136,7 @@ fn parsed<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, serde_json
     T::deserialize(value)
 }
 
+/// Derives a runtime's status, in Fluid's terms, from the status of its Dataset.
 fn next(
     runtime: &Runtime<'_>,
     before: RuntimeStatus,
@@ -157,6 +158,8 @@ fn next(
     let (phase, existing) = (Some(phase), Some(existing));
     let reason = dataset.conditions.first().map(|condition| condition.message.clone());
     let mut conditions = before.conditions.unwrap_or_default();
+    // Fluid has a condition for each part of a runtime. They all repeat the Dataset's first condition here, except that
+    // the workers are not ready if no node matches.
     if let Some(condition) = dataset.conditions.first() {
         let (observed_generation, last_transition_time) = (runtime.generation, now);
         for kind in PARTS.map(str::to_owned) {
@@ -194,6 +197,7 @@ fn next(
         desired_fuse_number_scheduled: mounts,
         current_fuse_number_scheduled: mounts,
         fuse_number_ready: mounts,
+        // These two record when the Dataset was first served, and do not change afterwards.
         setup_duration: before.setup_duration.or_else(|| if is_served { took() } else { None }),
         mount_time: before.mount_time.or(is_served.then_some(now)),
         conditions: Some(conditions),

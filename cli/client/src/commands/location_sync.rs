@@ -23,6 +23,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the command waits for a cancelled sync to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Has the hub create a sync between folders or URIs, and reports on it. An interrupt cancels the sync.
 pub(super) async fn run(
     client: &Client,
     mut request: LocationRequest,
@@ -37,13 +38,15 @@ pub(super) async fn run(
         return migrate::show_preview(client, &answer, start).await;
     }
     let signalled = signals::shutdown_signal()?.shared();
-    // A future that waits for a signal may be woken after another one has seen it. This one is asked without having waited.
+    // The wait for the sync may see a signal and return before `signalled` is woken. This second listener is polled
+    // only once, after that wait, to tell whether a signal has ended it.
     let has_signal = signals::shutdown_signal()?;
     let unanswered = |why: &str| {
         anyhow!("{why} before the hub had answered: `fluvial op list -n {namespace}` shows whether a sync has begun")
     };
     let answer = tokio::select! {
         answer = Box::pin(places::send(client, namespace, &request)) => answer?,
+        // After an interrupt, wait a little longer for the answer: the sync cannot be cancelled without its name.
         () = signalled.clone().then(|()| tokio::time::sleep(ANSWER_TIMEOUT)) => return Err(unanswered("interrupted")),
         () = tokio::time::sleep(start.timeout.unwrap_or(operation::DAY) + wait::GRACE) => {
             return Err(unanswered("--timeout has passed"));
@@ -81,6 +84,7 @@ pub(super) async fn run(
             }
         }
     }
+    // Only an interrupt leads here. Cancel the sync, and wait until it has stopped.
     let advice =
         || format!("interrupted, but the sync may go on: stop it with `fluvial op cancel {name} -n {namespace}`");
     let cancel = json!({ "spec": { "cancel": true } });

@@ -72,6 +72,8 @@ async fn plan(client: &Client, namespace: Option<&str>, place: &Place, to: Optio
     }
 }
 
+/// Shows the plan and, once it is confirmed, cuts the datasets over. Fails if any is left without a source.
+///
 /// `spec_of` makes the spec of one cutover, with all of the command's options, from a dataset and a Storage.
 pub(super) async fn run(
     client: &Client,
@@ -89,27 +91,13 @@ pub(super) async fn run(
     if lost.is_empty() && start.output == output::Form::Table {
         return output::print(&format!("no dataset has its source in {}", output::plain(&named)));
     }
-    let (mut rows, mut planned) = (Vec::new(), Vec::new());
-    for item in &lost {
-        let [storage, version, time] = match &item.successor {
-            Some(it) => [it.storage.clone(), it.version.to_string(), format!("{:.0}", it.time)],
-            None => ["no copy can be read".to_owned(), String::new(), String::new()],
-        };
-        let current = item.last_known.to_string();
-        rows.push(vec![item.namespace.clone(), item.dataset.clone(), output::plain(&storage), version, time, current]);
-        planned.extend(item.successor.as_ref().map(|it| (item, it.storage.as_str())));
-    }
-    let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"].map(str::to_owned);
-    if start.output == output::Form::Table {
-        output::print(output::table(&headings, rows, &[3, 5]).trim_end())?;
-    } else {
-        let keys = ["namespace", "dataset", "storage", "version", "time", "lastKnown"];
-        let items: Vec<BTreeMap<_, _>> = rows.into_iter().map(|row| keys.into_iter().zip(row).collect()).collect();
-        output::value(&json!({ "items": items }), start.output)?;
-    }
+    print_plan(&lost, start.output)?;
     if dry_run {
         return Ok(());
     }
+    // A dataset without a readable copy gets no cutover, and so counts as a failure below.
+    let planned: Vec<_> =
+        lost.iter().filter_map(|item| Some((item, item.successor.as_ref()?.storage.as_str()))).collect();
     if !place.yes && !planned.is_empty() {
         confirm(planned.len()).await?;
     }
@@ -138,6 +126,28 @@ pub(super) async fn run(
         bail!("{summary}");
     }
     eprintln!("{summary}");
+    Ok(())
+}
+
+/// Prints which copy would become the source of each dataset.
+fn print_plan(lost: &[LostSource], form: output::Form) -> Result<()> {
+    let mut rows = Vec::new();
+    for item in lost {
+        let [storage, version, time] = match &item.successor {
+            Some(copy) => [copy.storage.clone(), copy.version.to_string(), format!("{:.0}", copy.time)],
+            None => ["no copy can be read".to_owned(), String::new(), String::new()],
+        };
+        let current = item.last_known.to_string();
+        rows.push(vec![item.namespace.clone(), item.dataset.clone(), output::plain(&storage), version, time, current]);
+    }
+    let headings = ["NAMESPACE", "DATASET", "NEW SOURCE", "VERSION", "OF", "LAST KNOWN"].map(str::to_owned);
+    if form == output::Form::Table {
+        output::print(output::table(&headings, rows, &[3, 5]).trim_end())?;
+    } else {
+        let keys = ["namespace", "dataset", "storage", "version", "time", "lastKnown"];
+        let items: Vec<BTreeMap<_, _>> = rows.into_iter().map(|row| keys.into_iter().zip(row).collect()).collect();
+        output::value(&json!({ "items": items }), form)?;
+    }
     Ok(())
 }
 

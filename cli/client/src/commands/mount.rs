@@ -97,6 +97,7 @@ fn owner(text: &str) -> Result<Owner, String> {
 }
 
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result<()> {
+    // Catch signals from the start, so that an interrupt cannot end the process and leave a DatasetMount behind.
     let mut stop = std::pin::pin!(shutdown_signal()?);
     let client = client::connect(kubeconfig).await?;
     let namespace = in_path("namespace", arguments.namespace.of(&client))?.to_owned();
@@ -106,6 +107,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     objects::check_exists::<Dataset>(&client, &namespace, dataset).await?;
     super::times::explain_time(&client, &namespace, (dataset, version)).await;
     let here = match local_clusters(&client, &namespace, dataset, States::Ready).await {
+        // With --cluster, the local clusters are needed only for the early check of the directory below.
         Err(_) if arguments.cluster.is_some() => Vec::new(),
         here => here?,
     };
@@ -116,6 +118,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
             best_cluster(&client, &namespace, dataset, granted).await?
         }
     };
+    // The directory can be checked only if the mount will be on this machine.
     if here.contains(&cluster) && arguments.node.is_none() {
         check_directory(&directory)?;
     }
@@ -148,28 +151,17 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
     };
     let status = match mounted {
         Ok(status) => status,
+        // The agent would otherwise keep trying to mount after this command has failed.
         Err(error) => {
             delete(&client, &namespace, &name).await?;
             return Err(error);
         }
     };
-    let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
-    output::print(&format!(
-        "{} is mounted at {shown} by {}: {}{remark}",
-        arguments.dataset, spec.cluster, status.mode
-    ))?;
-    if is_forced_read_only {
-        eprintln!("it is read-only: you are not allowed to write to this dataset");
-    } else if !spec.read_only && !status.read_only_reason.is_empty() {
-        eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
-    }
-    if status.mode == "read-write" && access(&directory, AccessFlags::W_OK) == Err(nix::errno::Errno::EACCES) {
-        let uid = nix::unistd::getuid();
-        eprintln!("you may not write to its top directory; to own the files of a bucket, mount it with --owner {uid}");
-    }
+    report_mounted(&arguments.dataset, &spec, &status, is_forced_read_only)?;
     if arguments.detach {
         return Ok(());
     }
+    // In the foreground, the command lasts as long as the mount: until a signal, or until someone else unmounts it.
     loop {
         tokio::select! {
             () = &mut stop => {
@@ -188,6 +180,28 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Mount) -> Result
             }
         }
     }
+}
+
+/// Says where the dataset is mounted and, if the user cannot write there, why not.
+fn report_mounted(
+    dataset: &str,
+    spec: &DatasetMountSpec,
+    status: &DatasetMountStatus,
+    is_forced_read_only: bool,
+) -> Result<()> {
+    let remark = if status.message.is_empty() { String::new() } else { format!(" ({})", status.message) };
+    output::print(&format!("{dataset} is mounted at {} by {}: {}{remark}", spec.directory, spec.cluster, status.mode))?;
+    if is_forced_read_only {
+        eprintln!("it is read-only: you are not allowed to write to this dataset");
+    } else if !spec.read_only && !status.read_only_reason.is_empty() {
+        eprintln!("it is read-only: {}", output::plain(&status.read_only_reason));
+    }
+    let directory = Path::new(&spec.directory);
+    if status.mode == "read-write" && access(directory, AccessFlags::W_OK) == Err(nix::errno::Errno::EACCES) {
+        let uid = nix::unistd::getuid();
+        eprintln!("you may not write to its top directory; to own the files of a bucket, mount it with --owner {uid}");
+    }
+    Ok(())
 }
 
 pub(crate) async fn unmount(kubeconfig: Option<PathBuf>, arguments: Unmount) -> Result<()> {

@@ -151,6 +151,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
             if !error.downcast_ref().is_some_and(client::Failure::is_already_exists) {
                 return Err(error);
             }
+            // Repeating the same command succeeds. Only a different placement of this name is an error.
             let existing = objects::get::<Placement>(&client, &namespace, &arguments.name).await.ok().flatten();
             let same = existing.filter(|it| it.spec == spec && it.metadata.deletion_timestamp.is_none());
             (same.ok_or_else(|| client::advise_if_exists(error, &advice))?, "unchanged")
@@ -168,7 +169,12 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     if arguments.print.is_object() {
         return arguments.print.print("", &Placement { status: Some(status), ..made });
     }
-    // The reasons are news only if the hub had a choice.
+    print_filled(&spec, &status, locations)
+}
+
+/// Prints why the clusters were chosen, and what each cache holds.
+fn print_filled(spec: &PlacementSpec, status: &PlacementStatus, locations: Vec<CacheLocation>) -> Result<()> {
+    // If the user named the clusters, only the reasons why one of them was left out are worth showing.
     let is_choice = spec.clusters.names.is_empty() || spec.clusters.count.is_some() || output::is_verbose();
     let is_news =
         |cluster: &String| is_choice || (spec.clusters.names.contains(cluster) && !status.clusters.contains(cluster));
@@ -289,6 +295,7 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
     }
     let all = objects::list::<CacheLocation>(client, namespace).await?;
     let chosen = chosen(client, namespace, &placement.spec.datasets).await?;
+    // The placement needs a cache of each dataset in each cluster. An entry stays `None` until its cache reports.
     let mut wanted: BTreeMap<(String, String), Option<CacheLocation>> = BTreeMap::new();
     for dataset in &chosen {
         wanted.extend(status.clusters.iter().map(|cluster| ((dataset.clone(), cluster.clone()), None)));
@@ -303,6 +310,7 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
             *slot = Some(location);
         }
     }
+    // Look for failures first, so that a cache that is still filling does not hide one that has failed.
     for CacheLocation { spec, status, .. } in wanted.values().flatten() {
         if let Some(problem) = status.as_ref().and_then(|status| status.claim_problem(&placement))
             && problem.stalled
@@ -330,6 +338,8 @@ async fn cache_progress(client: &Client, namespace: &str, path: &str) -> Result<
             }
             _ => {
                 let phase = if status.phase.is_empty() { "not begun" } else { status.phase.as_str() };
+                // A cache cannot fill before its dataset is scanned, so a problem with the scan is the better
+                // explanation.
                 let why = scan_problem(client, namespace, &dataset).await.unwrap_or_else(|| status.message.clone());
                 let why = if why.is_empty() { why } else { format!(": {why}") };
                 return Ok(Err(Incomplete::Waiting(format!("{dataset} in {cluster} is {phase}{why}"))));

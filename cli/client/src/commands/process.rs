@@ -106,12 +106,14 @@ fn split_namespace(text: &str) -> Result<(Option<&str>, &str)> {
     Ok((Some(namespace), name))
 }
 
+/// Builds the DataProcess that the arguments describe.
 fn new_operation(namespace: &str, arguments: &Arguments) -> Result<DataProcess> {
     let environment: Vec<Value> =
         arguments.environment.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
     let (name, version) = name_and_version(&arguments.dataset, arguments.root.as_deref())?;
     let (owner, name) = split_namespace(name)?;
     let (volumes, mounts) = volumes(namespace, &arguments.volumes)?;
+    // A DataProcess runs either a script or a pod, so a plain command becomes a pod with one container.
     let processor = match &arguments.script {
         Some(file) => {
             let source = std::fs::read_to_string(file).with_context(|| format!("reading {}", file.display()))?;

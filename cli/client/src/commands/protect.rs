@@ -377,6 +377,7 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
     Ok(rule)
 }
 
+/// Prints the copies that a rule would make, what stands in their way, and what they would cost.
 fn show_plan(plan: &RulePlan) -> Result<()> {
     let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
     let rows =
@@ -395,6 +396,7 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     let headings = ["DATASET", "STORAGE", "CLOUD", "COPY", "TO COPY", "KEPT", "COST", "A MONTH"].map(str::to_owned);
     let mut lines = vec![output::table(&headings, rows.collect(), &[4, 5, 6, 7]).trim_end().to_owned(), String::new()];
     lines.extend(problems(plan));
+    // Details are shown only for a single dataset; for many they would bury the table.
     if let [only] = &plan.items[..] {
         for copy in only.copies.iter().filter(|copy| plan.spec.storages.paths.contains_key(&copy.storage)) {
             lines.push(output::plain(&format!("the copy in {} is at {}", copy.storage, copy.uri)));

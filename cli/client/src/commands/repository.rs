@@ -165,6 +165,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     }
 }
 
+/// Creates a BackupRepository and its Secret. Unless --no-wait is given, waits until an agent has opened it, and
+/// deletes the object again if it is unusable.
 async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let retention = Retention {
         keep_last: arguments.keep_last,
@@ -177,6 +179,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     };
     let options = arguments.options.sorted()?;
     let uri = target_uri(&arguments.uri).context("--uri")?;
+    // A folder exists on one machine only, so its repository must name a cluster.
     if arguments.cluster.is_empty() && uri.starts_with("file://") {
         arguments.cluster = super::cluster::only(client).await?;
     }
@@ -197,6 +200,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
     let namespace = super::fleet_keys::namespace(client).await?;
     let options_secret =
         OptionsSecret::new(namespace, format!("{name}-repository-options"), format!("repository.{name}"), secret);
+    // The password shares one Secret with the secret options, but the spec refers to it in a field of its own.
     let (password, encrypt_options): (Vec<_>, Vec<_>) =
         options_secret.references(true).into_iter().partition(|option| option.name == PASSWORD);
     let password = password.into_iter().next().context("the repository needs a password")?;
@@ -224,6 +228,7 @@ async fn create(client: &Client, mut arguments: Create) -> Result<()> {
         let Some(ready) = ready else { return Ok(None) };
         match ready.status {
             ConditionStatus::True => Ok(Some(status)),
+            // A lock is temporary, so the command keeps waiting for it.
             ConditionStatus::False if ready.reason != "Locked" => Err(Unusable(ready.message.clone()).into()),
             _ => {
                 waiting.update(&ready.message);

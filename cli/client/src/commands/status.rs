@@ -172,13 +172,14 @@ async fn gather(
     add("hubs", "Hubs", hubs, "");
     add("disks", "Hubs that are low on space", low_disks(&list), "");
     let copies = risks::if_known(&client, COPIES, CONSISTENCY).await?.unwrap_or_default();
-    let others = if copies.len() > MAX_ROWS {
+    let copies_advice = if copies.len() > MAX_ROWS {
         "To list all: `fluvial query 'select dataset, uri, state, current from copies'`"
     } else {
         ""
     };
-    add("copies", "Copies", copies, others);
+    add("copies", "Copies", copies, copies_advice);
     for (key, title, sql) in SECTIONS {
+        // Try the better query first, and fall back to the plain one if the hub is too old for it.
         let newer = match with_newer_columns(key, sql, is_for_people) {
             Some(sql) => risks::if_known(&client, &sql, CONSISTENCY).await?,
             None => None,

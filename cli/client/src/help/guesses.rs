@@ -19,8 +19,9 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let Some(verb) = VERBS.iter().find(|verb| has(verb.names, name)) else { return Vec::new() };
     let has_location =
         arguments.iter().any(|word| is_location(word)) || arguments.first().is_some_and(|word| is_folder(word));
+    // Whether the user typed one of Fluvial's own commands, rather than one of another tool.
     let is_own = prefix.is_empty() && root.find_subcommand(name).is_some();
-    // These take the names of datasets, and a colon or a slash in their arguments need not mean a location.
+    // Some commands take the names of datasets, so a colon or a slash in their arguments need not mean a location.
     let takes_names = prefix.contains(&"dataset") || is_own && !verb.command.starts_with(name);
     let is_explicit = |word: &&str| word.contains("://") || *name != "cp" && word.starts_with(['.', '/']);
     if takes_names && !arguments.first().is_some_and(is_explicit) {
@@ -28,12 +29,14 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     }
     let mut proposal: Vec<String> = verb.command.split_whitespace().map(str::to_owned).collect();
     let Some(command) = proposal.first().and_then(|name| root.find_subcommand(name)) else {
+        // Fluvial has no counterpart to this command, so there is at most a remark to give.
         let may_mean_objects = matches!(*name, "rm" | "remove" | "cat") && !has_location;
         return if may_mean_objects { Vec::new() } else { vec![verb.remark.to_owned()] };
     };
     let is_same_command = is_own && command.get_name() == *name;
     let mut guess = Guess::read(command, arguments, is_same_command);
     let is_sync = command.get_name() == "sync";
+    // A sync needs a source and a target; the other commands need one operand.
     let is_complete = guess.operands.len() + guess.targets.len() > usize::from(is_sync) && !guess.operands.is_empty();
     if !has_location && (is_own || !is_complete) {
         return Vec::new();
@@ -46,11 +49,13 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     if !guess.obstacles.is_empty() {
         return guess.obstacles;
     }
+    // The other tools take the target as a second operand, where Fluvial needs --to.
     let lacks_to = is_sync && guess.operands.len() == 2 && guess.targets.is_empty();
     let has_remote = guess.operands.iter().chain(&guess.targets).any(|operand| remote_path(operand).is_some());
     if is_sync && !guess.has_unknown && !lacks_to && guess.operands.len() > 1 {
         return vec![ONE_SOURCE.to_owned()];
     }
+    // Leave the error to the parser if the line cannot be translated, or if translating it would change nothing.
     if guess.has_unknown || !is_complete || is_same_command && !(guess.is_translated || lacks_to || has_remote) {
         return Vec::new();
     }
@@ -61,11 +66,12 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     if (*name == "rsync" || *name == "sync" && prefix.contains(&"s3")) && !arguments.contains(&"--delete") {
         proposal.push("--no-delete".to_owned());
     }
+    // The options that the verb implies go after the operands, unless the user gave them too.
     let mut implied = proposal.split_off(1);
     implied.retain(|option| !guess.options.contains(option));
     let may_be_name = |operand: &str| is_same_command && !is_folder(operand);
     proposal.extend(guess.operands.iter().map(|operand| location(operand, may_be_name(operand))));
-    // Whoever writes two operands means a folder by the second, even if it does not exist yet.
+    // A target that was given as a second operand is a folder, even if it does not exist yet.
     proposal.extend(
         guess.targets.iter().flat_map(|target| ["--to".to_owned(), location(target, may_be_name(target) && !lacks_to)]),
     );

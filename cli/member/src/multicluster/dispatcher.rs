@@ -235,6 +235,7 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
         let mut waits = HashMap::<String, Wait>::new();
         loop {
             sleep(PASS_INTERVAL).await;
+            // `waits` is rebuilt in each pass, which drops the Workloads that no longer wait.
             let (now, mut before, mut due) = (Instant::now(), std::mem::take(&mut waits), Vec::new());
             for waiting in workloads.waiting() {
                 // Skip a Workload that has a cluster already, or whose other checks have not passed: MultiKueue would
@@ -278,6 +279,7 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
             }
         }
     };
+    // `fill` is the watch that keeps `workloads` current, and it runs only while it is polled.
     tokio::select! {
         () = fill => {}
         () = passes => {}

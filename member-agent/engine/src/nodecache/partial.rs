@@ -334,9 +334,10 @@ impl Partial {
         // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
         // hashed.
         let (mut whole, mut permit) = (None, None);
+        // An empty file has nothing to read, but must still be finished below.
         if end > start {
-            let given = if source_only { None } else { self.ask(&context, start, end - start).await };
-            let (data, supplier) = match given {
+            let from_peer = if source_only { None } else { self.ask(&context, start, end - start).await };
+            let (data, supplier) = match from_peer {
                 Some((FromPeer { node, data }, asked)) => {
                     permit = Some(asked);
                     (data, Some(node))
@@ -349,6 +350,8 @@ impl Partial {
             let counter = if supplier.is_some() { &context.peer_bytes } else { &context.source_bytes };
             counter.fetch_add(end - start, Ordering::Relaxed);
             let written = data.clone();
+            // The claim and the permit move into the write and back, so that they outlast it even if this future is
+            // dropped.
             let write = move || match claim.partial.file.write_all_at(&written, start) {
                 Ok(()) => Ok((claim, permit)),
                 Err(error) => Err(claim.partial.refused(&error)),
@@ -358,6 +361,7 @@ impl Partial {
                 Err(error) => return Err(self.give_up(error)),
             };
             self.record_provenance(start, &data, supplier, source_only || context.is_shared());
+            // If one read brought the whole file, it can be hashed from memory instead of from the disk.
             whole = (data.len() as u64 == self.origin.file.bytes).then_some(data);
         }
         if !claim.mark_present() {
@@ -370,6 +374,7 @@ impl Partial {
             partial.finish(&context, whole)
         });
         let finishing = fluvial_runtime::spawn(finishing);
+        // Only a caller that asked for the whole file waits for the result.
         if wanted.len() < self.parts().parts.len() {
             return Ok(());
         }

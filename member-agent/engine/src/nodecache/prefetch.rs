@@ -70,21 +70,17 @@ enum Ended {
     NoSpace { path: String },
 }
 
+/// Loads the requested files into the cache, several at a time, and sends `progress` reports meanwhile.
 pub(super) async fn prefetch(
     shared: &Arc<Shared>,
     request: &PrefetchRequest,
     progress: &watch::Sender<PrefetchProgress>,
 ) -> Result<PrefetchProgress, EngineError> {
     let PrefetchRequest { uid, root, paths, page_cache, most_bytes } = request;
-    let (paths, root) = (PathRanges::new(paths), shared.fetch.resolve(uid, *root));
-    let (dataset, total) = with_index(shared, "load", {
-        let (uid, paths) = (uid.clone(), paths.clone());
-        move |inner| {
-            let Prepared { key, dataset } = inner.index.prepared(&uid, root, "")?;
-            Ok((dataset, inner.index.sum_below(&key, &paths)?))
-        }
-    })
-    .await?;
+    let paths = PathRanges::new(paths);
+    let root = shared.fetch.resolve(uid, *root);
+    let version = DatasetVersion { uid: uid.clone(), root };
+    let (dataset, mut done) = initial_progress(shared, &version, &paths).await?;
     let mounts = shared.fetch.mounts_of(uid, root)?;
     let budget =
         if *page_cache { Some(blocking("read memory usage", || Ok(Budget::of_this_machine())).await?) } else { None };
@@ -92,48 +88,35 @@ pub(super) async fn prefetch(
     if request.paths.is_empty() {
         pattern_prefetch::everything(shared, uid, root);
     }
-    let run = Run {
-        shared: shared.clone(),
-        dataset,
-        of: DatasetVersion { uid: uid.clone(), root },
-        mounts,
-        budget,
-        in_flight: Mutex::default(),
-    };
-    let mut done = PrefetchProgress { files_total: total.0, bytes_total: total.1, ..PrefetchProgress::default() };
-    let (mut first_fault, mut without_space, mut brought) = (None, Vec::new(), 0u64);
-    let (mut queue, mut after, mut all) = (VecDeque::new(), Some(String::new()), FuturesUnordered::new());
+    let run = Run { shared: shared.clone(), dataset, of: version, mounts, budget, in_flight: Mutex::default() };
     // A load that must fail anyway takes only free space, so that it evicts nothing of other datasets.
-    let mut room = shared.store.room_if_exceeded(most_bytes.map_or(total.1, |most| most.min(total.1)));
+    let room = shared.store.room_if_exceeded(most_bytes.map_or(done.bytes_total, |most| most.min(done.bytes_total)));
+    let mut allowance = Allowance { most_bytes: *most_bytes, taken: 0, room };
+    let mut first_fault = None;
+    let mut without_space = Vec::new();
+    let mut queue = VecDeque::new();
+    // The path after which the next batch starts, or `None` once the index has no more files.
+    let mut after = Some(String::new());
+    let mut running = FuturesUnordered::new();
     let mut tick = tokio::time::interval(REPORT_INTERVAL);
     loop {
         if queue.is_empty()
             && let Some(from) = after.take()
         {
-            let (uid, paths) = (uid.clone(), paths.clone());
-            let batch = with_index(shared, "load", move |inner| {
-                let key = inner.index.prepared(&uid, root, "")?.key;
-                inner.index.files_below(&key, &paths, &from, BATCH)
-            })
-            .await?;
+            let batch = run.next_batch(&paths, from).await?;
             after = batch.last().map(|(file, _)| file.path.clone());
             queue.extend(batch);
         }
-        while all.len() < PARALLEL_FILES
+        while running.len() < PARALLEL_FILES
             && let Some((file, tier)) = queue.pop_front()
         {
-            let needed = if tier.is_some() { 0 } else { file.bytes };
-            if most_bytes.is_some_and(|max| brought.saturating_add(file.bytes) > max)
-                || room.is_some_and(|room| needed > room)
-            {
+            if allowance.take(file.bytes, tier.is_some()) {
+                running.push(run.file(file, tier));
+            } else {
                 without_space.push(SkippedFile { path: file.path, bytes: file.bytes });
-                continue;
             }
-            brought += file.bytes;
-            room = room.map(|room| room - needed);
-            all.push(run.file(file, tier));
         }
-        if all.is_empty() {
+        if running.is_empty() {
             if after.is_none() {
                 break;
             }
@@ -142,7 +125,7 @@ pub(super) async fn prefetch(
         }
         let (bytes, ended) = tokio::select! {
             biased;
-            Some(ended) = all.next() => ended,
+            Some(ended) = running.next() => ended,
             _ = tick.tick() => {
                 let bytes_done = done.bytes_done + run.bytes_in_flight();
                 progress.send_replace(PrefetchProgress { bytes_done, ..done.clone() });
@@ -159,12 +142,13 @@ pub(super) async fn prefetch(
             Ok(Ended::NoSpace { path }) => without_space.push(SkippedFile { path, bytes }),
             // The other files would fail the same way; the caller retries.
             Err(error) if error.is_transient() => return Err(error),
+            // This fault concerns one file, so the others are loaded before it is reported.
             Err(error) => {
                 first_fault.get_or_insert(error);
             }
         }
     }
-    drop(all);
+    drop(running);
     if let Some(error) = first_fault {
         return Err(error);
     }
@@ -172,6 +156,46 @@ pub(super) async fn prefetch(
     done.page_cache_budget = run.budget.as_ref().map_or(0, Budget::budget);
     progress.send_replace(done.clone());
     Ok(done)
+}
+
+/// Returns the dataset's name, and a progress report that has only the totals of the files below `paths`.
+async fn initial_progress(
+    shared: &Arc<Shared>,
+    version: &DatasetVersion,
+    paths: &PathRanges,
+) -> Result<(String, PrefetchProgress), EngineError> {
+    let version = version.clone();
+    let paths = paths.clone();
+    with_index(shared, "load", move |inner| {
+        let Prepared { key, dataset } = inner.index.prepared(&version.uid, version.root, "")?;
+        let (files_total, bytes_total) = inner.index.sum_below(&key, &paths)?;
+        Ok((dataset, PrefetchProgress { files_total, bytes_total, ..PrefetchProgress::default() }))
+    })
+    .await
+}
+
+/// How much more a load may take.
+struct Allowance {
+    /// The request's limit on the total size, which also counts files that are already cached.
+    most_bytes: Option<u64>,
+    /// The total size of the files accepted so far.
+    taken: u64,
+    /// The free space that is left, if the load must not evict anything.
+    room: Option<u64>,
+}
+
+impl Allowance {
+    /// Counts a file against the limits. Returns `false`, and counts nothing, if the file does not fit.
+    fn take(&mut self, bytes: u64, is_cached: bool) -> bool {
+        let needed = if is_cached { 0 } else { bytes };
+        let exceeds_limit = self.most_bytes.is_some_and(|most| self.taken.saturating_add(bytes) > most);
+        if exceeds_limit || self.room.is_some_and(|room| needed > room) {
+            return false;
+        }
+        self.taken += bytes;
+        self.room = self.room.map(|room| room - needed);
+        true
+    }
 }
 
 /// A file that a load left out, because it does not fit in the cache or the quota.
@@ -188,6 +212,21 @@ fn no_space_message(skipped: &[SkippedFile]) -> Option<String> {
 }
 
 impl Run {
+    /// Lists the next files below `paths` that follow the path `after`, each with the tier that caches it, if any.
+    async fn next_batch(
+        &self,
+        paths: &PathRanges,
+        after: String,
+    ) -> Result<Vec<(Missing, Option<String>)>, EngineError> {
+        let version = self.of.clone();
+        let paths = paths.clone();
+        with_index(&self.shared, "load", move |inner| {
+            let key = inner.index.prepared(&version.uid, version.root, "")?.key;
+            inner.index.files_below(&key, &paths, &after, BATCH)
+        })
+        .await
+    }
+
     async fn file(&self, file: Missing, tier: Option<String>) -> (u64, Result<Ended, EngineError>) {
         let bytes = file.bytes;
         (bytes, self.fetch_file(file, tier).await)

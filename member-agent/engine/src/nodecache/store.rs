@@ -122,6 +122,7 @@ impl Store {
         }
     }
 
+    /// Opens the index and makes it agree with the files in the tiers, since the last run may have crashed.
     fn open_now(index: &Path, tiers: Vec<Tier>) -> Result<Arc<Self>, EngineError> {
         for dir in index.parent().into_iter().chain(tiers.iter().map(|tier| tier.dir.as_path())) {
             fs::create_dir_all(dir).map_err(failed("make directory", dir))?;
@@ -132,12 +133,13 @@ impl Store {
         let mut used = vec![0; tiers.len()];
         let mut known: Vec<HashSet<String>> = vec![HashSet::new(); tiers.len()];
         let mut gone = Vec::new();
+        // Keep the objects whose file is still in a configured tier and has the right size, and forget the others.
         for object in index.objects()? {
             let tier = tiers.iter().position(|tier| key(tier) == object.tier);
-            let right = tier.filter(|tier| {
+            let intact_in = tier.filter(|tier| {
                 fs::metadata(object_path(&tiers[*tier].dir, &object.id)).is_ok_and(|file| file.len() == object.bytes)
             });
-            match right {
+            match intact_in {
                 Some(tier) => {
                     used[tier] += object.bytes;
                     known[tier].insert(object.id);
@@ -149,14 +151,17 @@ impl Store {
             }
         }
         index.forget(&gone)?;
+        // Earlier releases did not mark the files that they had verified.
         for object in index.take_unmarked()? {
             // A file that stays without the mark is verified when it is opened.
             let _ =
                 fs::File::open(object_path(Path::new(&object.tier), &object.id)).and_then(|file| mark_verified(&file));
         }
+        // Interrupted downloads keep the space for their whole file, so that they can be resumed.
         let suspended = recover_suspended(&index, &tiers, &used)?;
         let mut promised = vec![0; used.len()];
         suspended.iter().for_each(|suspended| promised[suspended.tier] += suspended.file.bytes);
+        // Only now is it known which files to keep. Any other file would take space that no quota counts.
         for (number, tier) in tiers.iter().enumerate() {
             let unfinished = tier.dir.join(UNFINISHED);
             fs::create_dir_all(&unfinished).map_err(failed("make directory", &unfinished))?;

@@ -65,27 +65,17 @@ pub(super) struct Exporter<'a> {
 }
 
 impl Exporter<'_> {
+    /// Builds the Deployment whose one pod mounts the claims and serves their files to the cluster's agents.
     pub(super) fn deployment(&self, pod: &Sidecar) -> Value {
         let only_reads = self.rights == Rights::Read;
         let mut labels = json!({ CLAIMS_OF: self.id });
-        let volume = |index: usize| format!("claim-{index}");
-        let empty = |name: &str| json!({ "name": name, "emptyDir": {} });
-        let claimed = self.claims.values().enumerate().map(|(index, claim)| {
-        json!({ "name": volume(index), "persistentVolumeClaim": { "claimName": claim, "readOnly": only_reads } })
-    });
-        let volumes: Vec<Value> = claimed.chain([pod.volume(), empty("work"), empty("temporary")]).collect();
-        let given = [(INJECTED_VOLUMES, "/given", true), ("work", "/work", false), ("temporary", "/tmp", false)];
-        let given = given.map(|(name, path, only)| json!({ "name": name, "mountPath": path, "readOnly": only }));
-        let read = self.claims.keys().enumerate().map(
-        |(index, claim)| json!({ "name": volume(index), "mountPath": format!("/claims/{claim}"), "readOnly": only_reads }),
-    );
-        let mounts: Vec<Value> = read.chain(given).collect();
+        let (volumes, mounts) = self.volumes_and_mounts(pod);
         let annotations: Value = pod.annotations().map(|(name, value)| (name, Value::from(value))).collect();
         let command =
             ["node", "claims", "--folder=/claims", "--pod-identity=/given", "--data-dir=/work"].map(str::to_owned);
-        let reached = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
+        let addresses = [format!("--listen=[::]:{PORT}"), format!("--advertise=$(ADDRESS):{PORT}")];
         let give = self.exports.iter().map(|export| format!("--give={export}"));
-        let mut arguments: Vec<String> = command.into_iter().chain(reached).chain(give).collect();
+        let mut arguments: Vec<String> = command.into_iter().chain(addresses).chain(give).collect();
         let mut security =
             json!({ "runAsNonRoot": self.user != Some(0), "seccompProfile": { "type": "RuntimeDefault" } });
         let mut capabilities = json!({ "drop": ["ALL"] });
@@ -142,6 +132,27 @@ impl Exporter<'_> {
             pin(&mut deployment["spec"]["template"], node);
         }
         deployment
+    }
+
+    /// The pod's volumes, and where its container mounts them.
+    fn volumes_and_mounts(&self, pod: &Sidecar) -> (Vec<Value>, Vec<Value>) {
+        let only_reads = self.rights == Rights::Read;
+        let mut volumes = Vec::new();
+        let mut mounts = Vec::new();
+        for (index, (folder, claim)) in self.claims.iter().enumerate() {
+            let name = format!("claim-{index}");
+            let source = json!({ "claimName": claim, "readOnly": only_reads });
+            volumes.push(json!({ "name": name, "persistentVolumeClaim": source }));
+            mounts.push(json!({ "name": name, "mountPath": format!("/claims/{folder}"), "readOnly": only_reads }));
+        }
+        volumes.push(pod.volume());
+        mounts.push(json!({ "name": INJECTED_VOLUMES, "mountPath": "/given", "readOnly": true }));
+        // The root file system is read-only, so the exporter needs volumes for its own files.
+        for (name, path) in [("work", "/work"), ("temporary", "/tmp")] {
+            volumes.push(json!({ "name": name, "emptyDir": {} }));
+            mounts.push(json!({ "name": name, "mountPath": path, "readOnly": false }));
+        }
+        (volumes, mounts)
     }
 }
 

@@ -51,7 +51,8 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
     }
     let known: BTreeMap<&str, Labels> =
         data.iter().flat_map(|data| data.held.keys()).filter_map(|node| Some((node.as_str(), labels(node)?))).collect();
-    // Bytes by the value of a label.
+    // How many bytes of a dataset are cached under each value of a node label, such as in each zone. Several nodes may
+    // hold the same files, so a sum is capped at the dataset's size.
     let by_value = |data: &Data, name: &str| {
         let mut found: BTreeMap<String, u64> = BTreeMap::new();
         for (node, bytes) in data.held.iter().filter(|(_, bytes)| **bytes > 0) {
@@ -70,6 +71,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
         for (value, held) in data.iter().flat_map(|data| by_value(data, &tier.name)) {
             *bytes.entry(value).or_default() += held;
         }
+        // Values that hold a similar share of the data share one rule, whose weight grows with that share.
         let mut steps: BTreeMap<i64, Vec<String>> = BTreeMap::new();
         for (value, held) in largest(bytes) {
             steps.entry(step(held, total)).or_default().push(value);
@@ -90,6 +92,7 @@ pub fn place(pod: &Value, data: &[Data], profile: &Profile, labels: impl Fn(&str
         for name in &profile.required {
             let mut values: Vec<String> = largest(by_value(data, name)).into_iter().map(|(value, _)| value).collect();
             values.sort_unstable();
+            // No node could meet a requirement without values, and the pod would never start.
             if values.is_empty() {
                 let why = format!("no node has cached any of dataset {} yet: the pod may run anywhere", data.name);
                 placed.warnings.push(why);

@@ -101,6 +101,7 @@ fn scheme(mount: &Mount) -> &str {
     mount.mount_point.split_once("://").map_or("", |(scheme, _)| scheme)
 }
 
+/// Changes a dataset's sources, or their options and filters.
 pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<()> {
     let (namespace, name) = (in_path("namespace", arguments.namespace.of(client))?, &arguments.name);
     let options = arguments.options.sorted()?;
@@ -110,6 +111,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
     let new_secret = options_secret(namespace, name, options.secret.clone());
     let all_local = mounts.iter().all(|mount| scheme(mount) == "file");
     for mount in &mut mounts {
+        // A source that replaces another at the same path inherits its settings. If the kind of store changes, the
+        // options no longer apply, and only the filters are inherited.
         if let Some(old) = old.iter().find(|old| old.tree_path() == mount.tree_path()) {
             *mount = if scheme(old) == scheme(mount) {
                 Mount { mount_point: mount.mount_point.clone(), ..old.clone() }
@@ -123,6 +126,7 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         }
         arguments.filter.apply(mount);
         arguments.place.apply(mount);
+        // If a dataset has both folders and remote stores, the options are meant for the remote stores.
         if all_local || scheme(mount) != "file" {
             mount.options.extend(options.plain.clone());
             mount.encrypt_options.retain(|option| !options.secret.contains_key(&option.name));
@@ -141,6 +145,8 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
         patch["metadata"]["annotations"][annotations::SOURCE_CLUSTERS] = arguments.clusters.join(",").into();
     }
     if has_secrets {
+        // Try the change first, so that a refusal leaves the Secret as it was. Then store the Secret before the real
+        // change, whose scan needs the new keys.
         let trial = client::with_query(&path, [("dryRun", "All")]);
         let dataset = client::write(client, Method::PATCH, &trial, Some((MERGE_PATCH, &patch))).await?;
         let mut values = new_secret.stored(client).await?;

@@ -155,6 +155,7 @@ async fn ls_location(client: &Client, arguments: &Ls) -> Result<()> {
     Ok(())
 }
 
+/// Lists a directory of a dataset's version, or a folder or URI.
 pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
     if arguments.has_location() {
         return Box::pin(ls_location(client, &arguments)).await;
@@ -198,6 +199,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
                     directories.push(relative.clone());
                 }
                 item["path"] = json!(relative);
+                // A table is printed page by page, but JSON must be one document.
                 match arguments.output {
                     Listing::Table => lines.push_str(&line(&item, arguments.long)),
                     Listing::Json => all.push(item),
@@ -209,6 +211,7 @@ pub(super) async fn ls(client: &Client, arguments: Ls) -> Result<()> {
                 break;
             }
         }
+        // `open` is a stack, so this makes the first subdirectory the next one to be listed.
         directories.reverse();
         open.extend(directories);
     }

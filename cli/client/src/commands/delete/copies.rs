@@ -256,6 +256,8 @@ impl Removal<'_> {
         Ok(())
     }
 
+    /// Waits until a stage of the removal is over. If the hub refuses the removal until a remaining copy is verified,
+    /// verifies one and repeats the request. `verified` names the Storages that were already tried.
     async fn wait_once(
         &mut self,
         (namespace, name): (&str, &str),
@@ -273,6 +275,7 @@ impl Removal<'_> {
             // A user who may remove copies may still lack the right to read the dataset.
             let found = objects::require::<Dataset>(self.client, namespace, name).await.ok();
             let status = found.and_then(|found| found.status).unwrap_or_default();
+            // A copy also leaves the list when the hub stops tracking it but keeps its files, because they are in use.
             let Some(row) = row else {
                 return match status.untracked_copies().first() {
                     Some(copy) if copy.reason == Reason::InUse && self.removing.contains(&copy.uri) => {
@@ -291,6 +294,7 @@ impl Removal<'_> {
                         let staying = status.homes.iter().filter(|home| !self.removing.contains(&home.uri));
                         to_verify.extend(staying.filter(|home| status.is_current(home)).map(|home| &home.storage));
                     }
+                    // Each Storage is tried only once. When none is left, the refusal is final.
                     let storage = to_verify.into_iter().find(|storage| verified.insert((*storage).clone()));
                     if let Err(error) = verify(self.client, row, storage.context(kept.clone())?).await {
                         eprintln!("{error:#}");

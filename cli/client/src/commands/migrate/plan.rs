@@ -49,6 +49,7 @@ impl Origin<'_> {
     }
 }
 
+/// Prints the result of a dry run, or fails with the reason why it did not complete.
 pub(super) async fn show(
     client: &Client,
     origin: Origin<'_>,
@@ -57,6 +58,7 @@ pub(super) async fn show(
     status: &DataMigrateStatus,
     form: output::Form,
 ) -> Result<()> {
+    // These cutovers copy nothing, so they have a message instead of a plan.
     if request.spec.source_lost || request.spec.undo {
         if status.operation.phase != OperationPhase::Complete {
             bail!("the dataset cannot be cut over: {}: {}", status.operation.reason, status.operation.message);
@@ -95,6 +97,7 @@ pub(super) async fn show(
         show_one(client, origin, name, request, status).await?;
         return output::say(&conclusion(status));
     }
+    // With several targets, each gets its own section, and the totals follow.
     for target in &status.targets {
         let after = target.after.as_ref().map(|after| format!(", after {after}")).unwrap_or_default();
         if output::is_verbose() || !after.is_empty() {

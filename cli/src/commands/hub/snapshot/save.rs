@@ -50,6 +50,7 @@ pub(super) struct Saved {
 /// Saves a snapshot and, with `--keep`, deletes the oldest ones.
 pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password: SecretString) -> Result<Saved> {
     let Options { mut file, keep, data_dir, .. } = options;
+    // With --keep, the argument names a folder, and each snapshot in it is named after its time.
     if keep.is_some() {
         std::fs::create_dir_all(&file).with_context(|| format!("making {}", file.display()))?;
         file.push(Timestamp::now().strftime(NAME).to_string());
@@ -64,6 +65,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         let derivation = derivation.clone();
         fluvial_runtime::spawn_blocking(move || derivation.derive(&password)).await??
     };
+    // A snapshot is stale if no majority of the hubs has confirmed it. A stale one must not replace a better one.
     let is_stale = if let Some(data_dir) = data_dir {
         Box::pin(read_stopped_hub(data_dir, derivation, key, &mut write)).await?;
         true
@@ -90,6 +92,7 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, options: Options, password:
         );
         eprintln!("warning: no majority of the hubs has confirmed this snapshot: it may lack the last writes");
     }
+    // The new snapshot and its name must be on disk before any older snapshot is deleted.
     part.as_file().sync_all().with_context(shown)?;
     part.persist(&file).with_context(shown)?;
     std::fs::File::open(folder).and_then(|folder| folder.sync_all()).with_context(shown)?;
