@@ -16,7 +16,7 @@ fn git(arguments: &[&str]) -> Option<String> {
 /// The commit that is checked out. `None` if the sources have no history, even if they lie in another repository.
 fn commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
-    // Git appends to this log whenever HEAD moves.
+    // Git appends to this log whenever HEAD moves, so watching it reruns this script after each commit or checkout.
     let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if Path::new(&log).exists() {
         println!("cargo:rerun-if-changed={log}");
@@ -31,9 +31,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     if env::var("PROFILE")? == "debug" && env::var("CARGO_CFG_TARGET_ENV")? == "gnu" {
         // A debug binary would have 450,000 relocations, which slow down linking it and every start.
         println!("cargo:rustc-link-arg-bins=-no-pie");
-        // The build ID is a hash of the whole file.
+        // Skip the build ID, because computing it means hashing the whole file.
         println!("cargo:rustc-link-arg-bins=-Wl,--build-id=none");
-        // Finding the unused functions takes longer than writing them.
+        // Keep unused functions, because finding them takes the linker longer than writing them.
         println!("cargo:rustc-link-arg-bins=-Wl,--no-gc-sections");
     }
     let mut tree = Command::new(env::var("CARGO")?);
@@ -47,7 +47,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     if !output.status.success() {
         return Err(format!("cargo tree: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
-    // `NAME vVERSION (FOLDER)`, a tab, the licence, and a star for a repeated package.
+    // Each line has `NAME vVERSION (FOLDER)`, a tab and the licence. A package that was listed before ends in ` (*)`.
     let line = |line: &str| {
         let (package, licence) = line.split_once('\t')?;
         let mut words = package.split(' ');

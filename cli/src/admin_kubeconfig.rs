@@ -82,7 +82,8 @@ pub(crate) fn renew_local(data_dir: &Path, file: &Path) {
 }
 
 async fn renew(data_dir: &Path, file: &Path) -> Result<()> {
-    // A certificate that is dated by a wrong clock would lock the administrator out once the clock returns.
+    // Wait until the clock can be trusted. A certificate dated by a wrong clock would lock the administrator out once
+    // the clock is corrected.
     let Some(old) = due(file)?.filter(|_| SystemClock.is_settled()) else { return Ok(()) };
     check_owner(data_dir, file)?;
     let client = client::connect(Some(file.to_owned())).await?;

@@ -130,7 +130,7 @@ pub(crate) fn this_program() -> Result<Command> {
     Ok(Command::new(std::env::current_exe().context("finding this program")?))
 }
 
-/// A fleet that this process has started. It goes on when this is dropped.
+/// A fleet that this process has started. Dropping this value leaves the fleet running.
 pub(crate) struct Started {
     pub process: Child,
     /// The JSON that the fleet printed when it was ready.

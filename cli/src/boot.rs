@@ -61,7 +61,7 @@ pub(crate) async fn enable(data_dir: &Path) -> Result<()> {
 fn unit(program: &Path, data_dir: &Path) -> Result<String> {
     let [program, data_dir] = [program, data_dir].map(|path| path.to_str().map(quoted));
     let (program, data_dir) = program.zip(data_dir).context("systemd takes only paths in UTF-8")?;
-    // Only the arguments are searched for variables.
+    // systemd expands variables in the arguments but not in the program's path, so `$` is escaped only here.
     let data_dir = data_dir.replace('$', "$$");
     Ok(format!(
         "[Unit]\nDescription=Fluvial's local fleet\n\n\

@@ -47,7 +47,8 @@ impl CatalogOptions {
     pub(crate) fn request_limits(&self) -> RequestLimits {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let RequestLimits { memory_bytes, queries } = RequestLimits::default();
-        // The rest is for the store, the planner, the agents' sessions, and what the allocator keeps.
+        // By default, requests get a third of the memory. The rest is for the store, the planner, the agents' sessions,
+        // and what the allocator keeps.
         let third = || Some((fluvial_diagnostics::machine::memory_limit()? / 3).max(LEAST_BUDGET));
         RequestLimits {
             memory_bytes: self.memory_budget.or_else(third).map_or(memory_bytes, size),

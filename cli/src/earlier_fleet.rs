@@ -13,14 +13,15 @@ use tokio::process::Command;
 
 use crate::background;
 
-/// The command that runs such a fleet with this program. It has the same options and variables, since the fleet's
-/// followers may depend on them. `None` for any other fleet, and if a restart would disturb mounts or jobs.
+/// Builds the command that restarts an earlier release's fleet with this program. It keeps the old process's options
+/// and environment, since syncs with `--follow` may depend on them. Returns `None` if the fleet is not of such a
+/// release, or if a restart would disturb mounts or jobs.
 pub(crate) async fn successor(fleet: Pid, data_dir: &Path) -> Option<Command> {
     let mut arguments = entries(fleet, "cmdline")?;
-    // Later releases give this option a value.
+    // A final `--background` without a value identifies an earlier release, because later ones give it a value.
     arguments.pop_if(|last| last == "--background")?;
     let mut command = background::this_program().ok()?;
-    // A second start can neither choose the port again nor read a pipe again.
+    // Some arguments work only once: port 0 would give another port, and a pipe cannot be read again.
     let is_single_use =
         |word: &OsString| word.to_str().is_some_and(|word| word.ends_with(":0") || word.contains("/fd/"));
     if !arguments.iter().any(|word| word == "--detach" || word == "-d") {

@@ -95,7 +95,7 @@ pub(crate) struct FederationConfig {
     pub purpose: Purpose,
     /// Whether a single hub on the loopback interface may run on another port than its own.
     pub may_move: bool,
-    /// Whether the start lists the work that it resumes.
+    /// Whether to tell the user which unfinished work the fleet resumes when it starts.
     pub lists_work: bool,
 }
 

@@ -111,10 +111,10 @@ pub(crate) fn local_fleet(kubeconfig: Option<PathBuf>) -> Option<(PathBuf, PathB
     local.filter(|(kubeconfig, data_dir)| lies_in(kubeconfig, data_dir))
 }
 
-/// Whether a command with this kubeconfig is meant for the default local fleet, and that exists but does not run.
+/// Whether a command with this kubeconfig is meant for the default local fleet, and that fleet exists but is stopped.
 pub(crate) fn is_stopped(kubeconfig: Option<PathBuf>) -> bool {
     let Ok(data_dir) = in_home(DEFAULT_DATA_DIR) else { return false };
-    // A fleet that stops cleanly removes the link to its kubeconfig.
+    // A fleet that stops cleanly removes the default kubeconfig, so a command without any is meant for it too.
     let is_meant = (kubeconfig.is_none() && resolved(None).is_none()) || local_fleet(kubeconfig).is_some();
     is_meant && data_dir.join("kubeconfig").exists() && matches!(running(&data_dir), Ok(None))
 }

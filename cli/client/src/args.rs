@@ -36,7 +36,7 @@ impl Namespace {
     }
 }
 
-/// What a suggested command needs at its end to reach a namespace: ` -n NAMESPACE`, or nothing for the usual one.
+/// The option to append to a suggested command: ` -n NAMESPACE`, or nothing if that is the `usual` namespace.
 pub(crate) fn namespace_flag(namespace: &str, usual: &str) -> String {
     if namespace == usual { String::new() } else { format!(" -n {namespace}") }
 }

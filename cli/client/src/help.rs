@@ -141,7 +141,8 @@ pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
 fn meant_argument(command: &Command, word: &str, words: &[OsString]) -> Option<String> {
     let has = |long: &str| command.get_arguments().any(|option| option.get_long() == Some(long));
     let Some(given) = word.strip_prefix("--") else {
-        // If the target is known, or another word follows, this word is a second source. It must not be overwritten.
+        // If the target is given already, or another word follows, this word is a second source. Suggesting it as the
+        // target would get it overwritten.
         let has_target = words.iter().any(|other| other == "--to" || other.as_encoded_bytes().starts_with(b"--to="));
         let mut following = words.iter().skip_while(|other| *other != word).skip(1);
         if has_target || following.next().is_some_and(|next| !next.as_encoded_bytes().starts_with(b"-")) {

@@ -83,7 +83,8 @@ pub fn add_verbs(mut root: Command) -> Command {
                     .about(about)
                     .after_help(format!("{example}\n\nShort for `fluvial {name} {resource}`."))
                     .mut_arg(KIND, |kind| kind.long(KIND).hide(true).required(false).default_value(resource));
-                // `dataset delete` takes a name, and no manifest with objects of any kind.
+                // Under a noun, `delete` takes a name. Its option for manifests is hidden, since those may hold any
+                // kind.
                 let command = match verb {
                     "list" => command.display_order(0),
                     "describe" => command.mut_arg("name", |name| name.required(true)),

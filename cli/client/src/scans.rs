@@ -11,7 +11,7 @@ use crate::objects;
 pub(crate) async fn scan_problem(client: &Client, namespace: &str, dataset: &str) -> Option<String> {
     let status = objects::get::<Dataset>(client, namespace, dataset).await.ok()??.status?;
     let scanned = status.conditions.iter().find(|condition| condition.kind == scanned::CONDITION)?;
-    // A missing engine is often why the sources cannot be read.
+    // If the native cache stands in for a missing engine, say so too: that is often why the sources cannot be read.
     let fallback =
         status.conditions.iter().find(|condition| condition.reason == fluvial_kinds::kinds::dataset::FALLBACK);
     let fallback = fallback.map(|condition| format!("; {}", condition.message)).unwrap_or_default();

@@ -90,8 +90,9 @@ pub(crate) struct WaitReason {
     changed_at: Instant,
     printed: String,
     printed_at: Instant,
-    /// The least time before the next line, and that between later lines.
+    /// The least time before the next line is printed.
     silence: Duration,
+    /// The least time between later lines.
     interval: Duration,
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let OutputDirectory { path: data_dir, temporary } = output_directory(arguments.data_dir)?;
     if arguments.keep {
         sample_fleet(&data_dir).await?;
-        // The running fleet needs its folder.
+        // The fleet outlives this command, so its temporary folder must not be removed.
         std::mem::forget(temporary);
         return Ok(());
     }

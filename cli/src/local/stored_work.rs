@@ -115,7 +115,8 @@ fn is_unfinished(operation: &Value) -> bool {
     operation["spec"]["pause"] != true && (!has_ended || recurs(operation))
 }
 
-/// Whether an unfinished operation is a one-time sync between locations. Its command has waited for it, and has failed.
+/// Whether an unfinished operation is a one-time sync between folders or URIs. The command that started such a sync
+/// waits for it, so that command has failed if the fleet stopped first.
 fn is_abandoned(operation: &Value) -> bool {
     operation["kind"] == DataMigrate::INFO.kind
         && operation["metadata"]["labels"][REGISTERED].is_string()

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::formats::{Format, Header, Rows};
 use crate::layout::{self, Place};
 
-/// `key` sorts as the manifest does. The files of one `tree` are sampled together, in the order of `rank`.
+/// The cache's tables. In `files`, the column `key` sorts in the manifest's order. Files with the same `tree` are
+/// sampled together, in the order of `rank`.
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS files (
         key BLOB PRIMARY KEY, size INTEGER, mtime INTEGER, tree INTEGER, rank INTEGER, state TEXT,
@@ -25,7 +26,7 @@ const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS results (name TEXT PRIMARY KEY, stamp TEXT, json TEXT);
     CREATE TABLE IF NOT EXISTS digests (key BLOB PRIMARY KEY, size INTEGER, mtime INTEGER, digest BLOB) WITHOUT ROWID;";
 
-/// A file's columns, as many files share them.
+/// The columns of a file. They are stored apart from it, because many files have the same ones.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Schema {
     pub columns: Vec<Column>,
@@ -94,7 +95,7 @@ impl Cache {
                     "DELETE FROM files; DELETE FROM schemas; DELETE FROM results; DELETE FROM digests",
                 )?;
             }
-            // This write also keeps the file from being deleted as unused.
+            // This write also marks the cache's file as recently used, so that it is not cleaned up.
             cache.put_result("basis", basis, &())?;
             Ok(cache)
         };
@@ -121,8 +122,8 @@ impl Cache {
         self.0.prepare_cached("REPLACE INTO results VALUES (?1, ?2, ?3)")?.execute([name, stamp, &json]).map(drop)
     }
 
-    /// Makes `files` the only ones from the path after `after` up to the last of them, or up to the end if `is_last`. Those
-    /// that are new or have changed then wait to be read.
+    /// Replaces one range of the cached file list with `files`. The range starts after the path `after`, and ends at
+    /// the last of `files` or, if `is_last`, at the end of the list. New and changed files are queued for reading.
     pub fn replace(&self, after: &RelativePath, files: &[(RelativePath, File, Format)], is_last: bool) -> Result<()> {
         let transaction = self.0.unchecked_transaction()?;
         // No key has the byte FF, because paths are UTF-8.
@@ -154,7 +155,7 @@ impl Cache {
         transaction.commit()
     }
 
-    /// Has the files read again that the source did not give.
+    /// Queues the files again that the source refused or had changed.
     pub fn retry_unavailable(&self) -> Result<()> {
         self.0.execute("UPDATE files SET state = 'waiting' WHERE state = 'unavailable'", []).map(drop)
     }
@@ -207,8 +208,8 @@ impl Cache {
         Ok(id)
     }
 
-    /// Leaves the files that still wait out of the sample for good. Only a tree of which nothing was read gets another
-    /// chance with the next version.
+    /// Ends the sampling: files that are still queued will not be read. The exception is a tree in which no file was
+    /// read, whose files stay queued for the next version.
     pub fn end_sample(&self) -> Result<()> {
         self.0.execute_batch(
             "UPDATE files SET state = 'unsampled' WHERE state = 'waiting'

@@ -23,8 +23,9 @@ const READ_AT_ONCE: usize = 64;
 const MAX_README_BYTES: u64 = 64 << 10;
 /// The names of a README in lower case, the preferred one first.
 const READMES: [&str; 5] = ["readme.md", "readme.markdown", "readme.rst", "readme.txt", "readme"];
-/// The room in a description: for tables, and for their text.
+/// The maximum number of tables in a description.
 const MAX_TABLES: usize = 1000;
+/// The maximum size of those tables' text.
 const MAX_TABLE_BYTES: usize = 2 << 20;
 
 /// A version whose files are to be read.
@@ -102,8 +103,8 @@ impl Description<'_> {
         Ok((logs, readmes.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, readme)| readme)))
     }
 
-    /// The result for `path`, which `read` makes unless the cache has it for the same `stamp`. Returns `None` and notes
-    /// the reason if there is no result.
+    /// Returns the cached result for `path` if it has the same `stamp`, and otherwise calls `read`. If that gives no
+    /// result, records the reason and returns `None`.
     fn cached<T: Serialize + DeserializeOwned>(
         &mut self,
         path: &str,
@@ -155,7 +156,8 @@ impl Description<'_> {
             self.sources.check_running()?;
             let (path, file) = entry?;
             let Some(format) = path.name().and_then(Format::of) else { continue };
-            // No log lists such a text file, even if it lies in a table's directory.
+            // Delta and Iceberg logs never list text files, so those are described even inside such a table's
+            // directory.
             let is_text = matches!(format, Format::Csv | Format::Tsv | Format::JsonLines);
             if is_ignored(path.as_str()) || (!is_text && logs.covers(path.as_str())) {
                 continue;
@@ -248,7 +250,7 @@ impl Description<'_> {
     }
 }
 
-/// The tables of a description.
+/// Collects the tables of a description, up to its limits.
 #[derive(Default)]
 struct Room {
     tables: Vec<Table>,

@@ -9,7 +9,7 @@ use crate::source::Sources;
 
 /// The size of one read. All readers together hold 16 MiB.
 const STEP: u64 = 1 << 20;
-/// How many files are read before their digests are saved, unless fewer have this many bytes.
+/// Digests are saved after this many files, or after [`BATCH_BYTES`] if that comes first.
 const BATCH_FILES: usize = 256;
 const BATCH_BYTES: u64 = 16 << 30;
 
@@ -44,7 +44,7 @@ pub fn add_digests(request: &Request<'_>, sources: &Sources) -> Result<Digested,
     })
 }
 
-/// Saves the digests of the files that can be read. Returns one of the others, with the reason.
+/// Computes and saves the digests of a batch of files. If some cannot be read, returns one of them with the reason.
 fn read_batch(batch: &[(RelativePath, File)], sources: &Sources, cache: &Cache) -> Result<Option<String>, Error> {
     let mut example = None;
     let mut failure = None;
@@ -57,7 +57,7 @@ fn read_batch(batch: &[(RelativePath, File)], sources: &Sources, cache: &Cache) 
                 example = Some(format!("{:?}: {why}", path.as_str()))
             }
             Err(Unread::Failed(error)) => failure = Some(error),
-            // Only a failure ends the budget here.
+            // The budget runs out here only because another read has failed, and that failure is reported instead.
             Err(Unread::OverBudget) => {}
         }
     }

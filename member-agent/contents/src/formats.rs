@@ -47,7 +47,8 @@ impl Format {
             "tsv" | "tab" => Some(Self::Tsv),
             "jsonl" | "ndjson" => Some(Self::JsonLines),
             "json" => Some(Self::Json),
-            // Writers name the codec inside a Parquet file in this way too.
+            // A name such as `x.parquet.gz` is accepted, because writers use it for a Parquet file with compressed
+            // pages.
             "parquet" | "parq" | "pq" => Some(Self::Parquet),
             "arrow" | "arrows" | "feather" | "ipc" if !is_compressed => Some(Self::Arrow),
             "safetensors" if !is_compressed => Some(Self::Safetensors),

@@ -14,7 +14,7 @@ use crate::cache::{Schema, State};
 use crate::formats::{Format, NULL, Rows, text_type, wider};
 use crate::layout::{Place, ancestors};
 
-/// These limits bound the memory. What lies beyond them is counted.
+/// This limit and the next one bound the memory. Files beyond them are only counted.
 const MAX_PARTS: usize = 50_000;
 pub(crate) const MAX_SKIPPED: usize = 1000;
 /// The most schemas that decide a table's columns, and the most shapes of a partitioned directory that are compared.
@@ -70,7 +70,7 @@ impl Part {
 
     fn add_partition_column(&mut self, new: Column) {
         let Some(known) = self.partition_columns.iter_mut().find(|known| known.name == new.name) else {
-            // A directory's name can have an equals sign for other reasons, so the names need a limit too.
+            // Limit the number of columns, because any directory with `=` in its name looks like a partition.
             return self.partition_columns.extend((self.partition_columns.len() < MAX_SHAPES).then_some(new));
         };
         known.data_type = wider(&known.data_type, &new.data_type).to_owned();
@@ -228,7 +228,8 @@ impl Grouping {
                 group.part.merge(part);
             }
         }
-        // A directory with only skipped files does not decide where a table is, and counts only if it lies within.
+        // A directory with only skipped files does not move a table's root. It joins the table only if it lies below
+        // it.
         for (key, path, part) in only_skipped {
             let around = groups.get_mut(&key).filter(|group| ancestors(&path).any(|above| above == group.directory));
             if let Some(group) = around {
@@ -292,7 +293,8 @@ impl Group {
         let shared = first_path.chars().zip(last_path.chars()).take_while(|(one, other)| one == other);
         let prefix: String = shared.map(|(character, _)| character).collect();
         let extension = first_path.rfind('.').map_or("", |at| &first_path[at..]);
-        // The digits that the files have in common would change with their number.
+        // Drop the prefix's trailing digits, such as the zeros of `part-000`, so that the pattern still fits when files
+        // are added.
         format!("{}*{extension}", prefix.trim_end_matches(|c: char| c.is_ascii_digit()))
     }
 
@@ -343,7 +345,7 @@ impl Group {
         };
         let skipped = (skipped_files > 0)
             .then(|| format!("without {} that could not be read", count(skipped_files, "file", "files")));
-        // The pattern may match the files of other tables too.
+        // In a shared directory the pattern may match other tables' files too, so name one file as an example.
         let example =
             (self.is_shared && files > 1).then(|| format!("the files that are like {}", self.part.first_path));
         let unnamed = dialect.filter(|dialect| !dialect.has_header).map(|_| "no header was recognised".to_owned());

@@ -10,7 +10,7 @@ pub(crate) fn is_ignored(path: &str) -> bool {
     path.split('/').any(|name| name.starts_with('.') || matches!(name, "_temporary" | "_spark_metadata" | "__MACOSX"))
 }
 
-/// A file's directory, divided above its partitions.
+/// A file's directory, split into the part above its partition directories and those directories themselves.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Place<'a> {
     pub directory: &'a str,

@@ -50,7 +50,7 @@ impl Logs {
         match self.readable.entry(table.to_owned()).or_insert(new) {
             Log::Delta(log) if name(directory) == "_delta_log" => log.add(path, file),
             Log::Iceberg(log) if name(directory) == "metadata" => log.add(path, file),
-            // A table that has both logs is read by the first.
+            // If a table has both a Delta and an Iceberg log, the one that was found first is used.
             _ => {}
         }
     }

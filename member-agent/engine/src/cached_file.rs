@@ -1,4 +1,4 @@
-//! Where a tier keeps a complete file, and how one shows that nothing has written to it.
+//! The paths of complete files in a tier, and the mark that shows that a file is unchanged since its verification.
 
 use std::fs::{File, Permissions};
 use std::io;

@@ -409,7 +409,8 @@ pub trait Engine: Send + Sync + 'static {
     /// If the engine cannot use its state.
     async fn verify(&self, uid: &str, request: &str) -> Result<(), EngineError>;
 
-    /// Tells when a damaged file has been removed, so that [`Engine::load`] has something to do again.
+    /// Notifies the caller whenever a damaged file has been removed, so that it can call [`Engine::load`] to refetch
+    /// it.
     fn damage(&self) -> watch::Receiver<DamageCounts>;
 
     /// Opens a file of a dataset's main version, if it provably has the contents of a bucket's object with this size and

@@ -76,8 +76,9 @@ pub const PIECE_BYTES: u64 = uncached::PIECE;
 
 /// The default of [`NodeCacheConfig::check_interval`].
 pub const CHECK_INTERVAL: Duration = Duration::from_hours(7 * 24);
-/// The memory for checksums, which covers 512 GiB of files, and the expected number of these.
+/// The memory for cached checksums, which is enough for 512 GiB of files.
 const CACHED_CHECKSUM_BYTES: u64 = 32 << 20;
+/// The number of files whose checksums are expected to share that memory.
 const CACHED_CHECKSUM_FILES: usize = 256;
 
 /// The bytes that a cache has fetched since startup.

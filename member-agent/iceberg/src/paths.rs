@@ -8,13 +8,14 @@ use fluvial_base::own_names::RELOCATED_PREFIX;
 
 use crate::files::{Error, split_name};
 
-/// The kind of store, the bucket or host, and the names of a location, however it is spelt.
+/// Splits a URI into the kind of store, the bucket or host, and the names in its path. Different spellings of one
+/// location, such as `s3://` and `s3a://`, give the same result.
 fn components(uri: &str) -> Vec<&str> {
     let (scheme, rest) = uri.split_once(':').filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("file", uri));
     let (host, path) = rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_once('/').unwrap_or((rest, "")));
     let has_scheme = |store: &Store| store.engine_schemes.contains(&scheme);
     let store = match backends::ALL.iter().filter_map(|backend| backend.store).find(has_scheme) {
-        // Such a store has several hosts for one account.
+        // This kind of store has several host names for one account, so compare only the account, which comes first.
         Some(Store { engine_schemes, default_server: DefaultServer::OfAccount(_), .. }) => {
             [engine_schemes[0], host.split('.').next().unwrap_or(host)]
         }
@@ -36,15 +37,16 @@ pub(crate) fn below(root: &str, uri: &str) -> Option<String> {
 
 pub(crate) struct Mapping<'a> {
     old: Vec<&'a str>,
-    /// Where that is in the dataset.
+    /// The directory of the dataset that corresponds to `old`.
     directory: Vec<&'a str>,
     root: String,
 }
 
 impl<'a> Mapping<'a> {
-    /// `old` has become `directory` of the dataset at `root`. Their parents correspond too, as far as the names agree.
+    /// Creates the mapping for a table that moved from the URI `old` to `directory` in the dataset at `root`. The
+    /// mapping extends to their parent directories, for as long as both have the same names.
     pub(crate) fn new(old: &'a str, directory: &'a str, root: &str) -> Self {
-        // Hadoop has no file system for `s3://`.
+        // Keep the scheme `s3a://` if the table used it, because Hadoop has no file system for `s3://`.
         let root = match root.strip_prefix("s3://") {
             Some(rest) if old.starts_with("s3a://") => format!("s3a://{rest}"),
             _ => root.to_owned(),
@@ -57,7 +59,7 @@ impl<'a> Mapping<'a> {
         Self { old, directory, root }
     }
 
-    /// The path in the dataset of a location at either place.
+    /// Converts a URI below the old or the new location to a path in the dataset.
     pub(crate) fn path(&self, uri: &str) -> Result<String, Error> {
         let all = components(uri);
         let (at_old, at_new) = (all.strip_prefix(&self.old[..]), all.strip_prefix(&components(&self.root)[..]));
@@ -78,7 +80,7 @@ impl<'a> Mapping<'a> {
         Ok(self.uri(&self.path(uri)?))
     }
 
-    /// Where the rewritten form of a file goes. The name depends on the place, so a table can move again.
+    /// The path for the rewritten form of a file. Its name has a hash of the new location, so a table can move again.
     pub(crate) fn rewritten(&self, path: &str) -> String {
         let ((directory, name), mut place) = (split_name(path), flate2::Crc::new());
         place.update(self.root.as_bytes());

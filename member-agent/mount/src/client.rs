@@ -421,7 +421,8 @@ impl ReadAt for Arc<Remote> {
                 self.clone().read_ahead(range.start, range.end);
             }
         }
-        // The read that ends a file fails if the bytes before it turn out to be wrong.
+        // A file's digest is checked only once it is complete. The read of its last bytes waits for that check, so that
+        // it can fail if earlier reads returned wrong data.
         let confirm = end == self.size && self.client.link.borrow().is_some();
         loop {
             if let Some(file) = self.fill(offset, end, confirm).await? {

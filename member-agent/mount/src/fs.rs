@@ -376,7 +376,7 @@ fn inherited(open: &OpenFile) -> Arc<OpenHandle> {
     Arc::new(OpenHandle { inode: open.inode, passthrough: open.passthrough, opened: OnceCell::new() })
 }
 
-/// The inode number of a non-root pre-order index.
+/// The inode number of the entry at this pre-order index of a version. The root has a fixed number instead.
 fn number(version: u32, preorder: u64) -> u64 {
     (u64::from(version) << PREORDER_BITS) | preorder
 }

@@ -65,9 +65,10 @@ impl DatasetState {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CacheClaims {
     pub states: ClaimStates,
-    /// The released versions that no pod uses.
+    /// The versions that the hub no longer needs in this cluster, and that no pod uses.
     pub unused: ClaimedVersions,
-    /// The last request for a scan on a Dataset that the hub has placed. The cluster's own are registered with theirs.
+    /// The last request for a scan that a user made on a Dataset which the hub placed here. For a Dataset that was
+    /// created in the cluster, such a request travels with its registration instead.
     pub rescan_requested: String,
 }
 
@@ -101,13 +102,16 @@ pub trait Agent: Send + Sync + 'static {
     /// Registers or updates an operation on the hub. Returns its status.
     async fn operate(&self, registration: &OperationRegistration) -> Result<Value, Refusal>;
 
-    /// Sends the cluster's full list of datasets and operations (the latter by hub name). The hub deregisters the rest.
+    /// Sends the cluster's full list of datasets and operations, the latter by their names on the hub. The hub
+    /// deregisters the rest.
     async fn keep_offers(&self, names: &[NamespacedName], operations: &[NamespacedName]) -> Result<(), Refusal>;
 
-    /// The status of each dataset assigned to the cluster, by hub name; `None` before the first contact with a hub.
+    /// The status of each dataset that is assigned to the cluster, by its name on the hub. `None` before the first
+    /// contact with a hub.
     fn dataset_states(&self) -> Option<BTreeMap<NamespacedName, DatasetState>>;
 
-    /// Records Fluid's status for a dataset, by hub name; `None` if Fluid does not serve it.
+    /// Records Fluid's status for the dataset with this name on the hub. The status is `None` if Fluid does not serve
+    /// it.
     fn record_fluid_status(&self, dataset: NamespacedName, reported: Option<FluidStatus>);
 
     /// Records whether pods can mount the claims of each cache, by the id of its assignment.

@@ -70,7 +70,7 @@ impl Context {
         writes(&dataset.spec.access_modes) && of_claim.is_some_and(|modes| !writes(&modes))
     }
 
-    /// The namespace and hub name of the dataset that a Dataset's volume shows.
+    /// The dataset that a Dataset's volume shows, by its namespace and its name on the hub.
     pub(crate) fn shown_by_volume(&self, dataset: &Dataset) -> Option<NamespacedName> {
         let volume = self.volume_for(dataset)?;
         let (namespace, name) = dataset_of(&volume.spec.as_ref()?.csi.as_ref()?.volume_handle).split_once('/')?;

@@ -8,7 +8,7 @@ use kube::{Client, ResourceExt as _};
 
 use crate::error::Error;
 
-/// The label of exporter pods. Its value is the name of their Dataset, or stands for their sync.
+/// The label of exporter pods. Its value is the name of their Dataset, or an id derived from their sync.
 pub(crate) const CLAIMS_OF: &str = "fluvial.io/claims-of";
 /// The additional label of the exporters that write, with the same value.
 pub(crate) const RECEIVER: &str = "fluvial.io/receiver";
@@ -79,8 +79,8 @@ pub fn applications_of<'a>(claim: &str, users: &'a [ClaimUser]) -> impl Iterator
     users.iter().filter(is_application).map(|user| user.name.as_str())
 }
 
-/// The node to which the exporter with the label `own` must be pinned, if any. With `needs_them_alone`, it shares no
-/// claim with another pod.
+/// The node to which an exporter must be pinned, if any. `own` is the value of its label [`CLAIMS_OF`]. If
+/// `needs_them_alone` is set, the exporter may not share a claim with any other pod.
 ///
 /// # Errors
 /// Why the exporter must not run at present.
@@ -102,7 +102,8 @@ pub(crate) fn node_for(
             let why = match &user.node {
                 _ if has_mode("ReadWriteOncePod") => "which only one pod can mount (ReadWriteOncePod)",
                 _ if needs_them_alone => "whose files get another group when it is written in a restricted namespace",
-                // The first pod that is scheduled may decide in which zone the volume is made.
+                // Let the user's pod be scheduled first, because the first pod may decide in which zone the volume is
+                // created.
                 None if !is_bound => "which is not bound yet",
                 Some(node) if has_one_node && !user.is_terminating && *needed.get_or_insert(node) != node => {
                     "which only one node can mount (ReadWriteOnce), and a pod on another node uses these claims too"

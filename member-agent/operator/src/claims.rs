@@ -133,7 +133,7 @@ impl Context {
         if exporters().get(&key).is_some_and(|(known, at)| *known == desired && at.elapsed() < REREGISTER_INTERVAL) {
             return Ok(());
         }
-        // A request that fails may still take effect.
+        // Forget the old Deployment first, because a request that fails may still have changed it.
         exporters().remove(&key);
         if desired.is_null() {
             let deployments = Api::<Deployment>::namespaced(self.client.clone(), &meta.namespace);

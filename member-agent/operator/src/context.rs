@@ -60,7 +60,7 @@ pub(crate) struct Context {
     pub(crate) operations: Operations,
     pub(crate) volumes: Informer<PersistentVolume>,
     pub(crate) claims: Informer<PersistentVolumeClaim>,
-    /// Dataset status by hub name; `None` before the first contact with a hub.
+    /// The status of each dataset, by its name on the hub. `None` before the first contact with a hub.
     pub(crate) dataset_states: watch::Sender<Option<Arc<BTreeMap<NamespacedName, DatasetState>>>>,
     /// Registrations by the Dataset's name in the cluster.
     pub(crate) registrations: Mutex<HashMap<NamespacedName, LastRegistration>>,

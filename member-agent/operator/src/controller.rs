@@ -58,7 +58,7 @@ impl Context {
         all.filter_map(|(kind, known)| Some((kind, known.get(&reference(kind, namespace, name))?))).collect()
     }
 
-    /// Returns a dataset's hub name, registering it unless it was recently registered unchanged.
+    /// Registers a Dataset with the hub, unless it was recently registered unchanged. Returns its name on the hub.
     async fn offer(&self, dataset: &Dataset, runtime: Option<&BoundRuntime>) -> Result<String, Refusal> {
         let meta = &dataset.metadata;
         let named = (meta.namespace.clone(), meta.name.clone());
@@ -102,13 +102,14 @@ impl Context {
         self.dataset_states.borrow().clone().unwrap_or_default()
     }
 
-    /// Maps hub names to names in the cluster.
+    /// Maps the name that each registered Dataset has on the hub to its name in this cluster.
     pub(crate) fn called(&self) -> HashMap<NamespacedName, NamespacedName> {
         let registrations = self.registrations();
         registrations.iter().map(|(named, offered)| ((named.0.clone(), offered.name.clone()), named.clone())).collect()
     }
 
-    /// A dataset's hub name, if known.
+    /// The name under which the hub knows this cluster's Dataset `name`, which may be a different one. `None` if the
+    /// Dataset has not been registered yet and was not placed here by the hub.
     pub(crate) fn hub_name_of(&self, namespace: &str, name: &str) -> Option<String> {
         let offered =
             self.registrations().get(&(namespace.to_owned(), name.to_owned())).map(|offered| offered.name.clone());
@@ -222,7 +223,7 @@ impl Context {
             now,
         };
         let (binding, mut again) = self.reconcile_claim(&inputs).await?;
-        // Pods and other people's claims are not watched, so only polling shows that an exporter must give way.
+        // Pods and other people's claims are not watched, so poll to notice when an exporter must release its claims.
         if claims::needs_exporter(&dataset) {
             again = again.min(RETRY);
         }
@@ -260,8 +261,8 @@ impl Context {
         }
         let again = inputs.known_as.err().map_or(REREGISTER_INTERVAL, reregister);
         if inputs.runtime.is_some() || is_from_hub(dataset) || self.is_claim_in_use(dataset).await? {
-            // A claim that pods use is kept without a runtime. If it were terminating, no new pod could start under
-            // the next runtime.
+            // Even without a runtime, keep a claim that pods use. Deleting it would leave it terminating, and no new
+            // pod could start under the next runtime.
             return Ok((Binding::Pending, again.min(RECHECK)));
         }
         self.unbind(dataset, "the Dataset has no runtime").await?;

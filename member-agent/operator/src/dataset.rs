@@ -293,7 +293,7 @@ fn size(dataset: &Dataset, default: &str) -> Value {
     json!({ "storage": dataset.metadata.annotations.get(SIZE).map_or(default, String::as_str) })
 }
 
-/// The PersistentVolume `name` for the dataset whose hub name is `handle` (`NAMESPACE/NAME`).
+/// Builds the PersistentVolume `name`. `handle` is the dataset's `NAMESPACE/NAME` on the hub.
 #[must_use]
 pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Value {
     let meta = &dataset.metadata;
@@ -383,7 +383,8 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     status
 }
 
-/// The condition of a Dataset that keeps a placed dataset from getting its claim.
+/// The condition that says that this Dataset has taken the name of a dataset which the hub placed here, so that the
+/// placed one gets no claim.
 fn name_conflict(inputs: &Inputs<'_>) -> Option<Condition> {
     let name = &inputs.dataset.metadata.name;
     let on_hub = inputs.known_as.ok().filter(|on_hub| on_hub != name && inputs.surroundings.is_name_placed)?;

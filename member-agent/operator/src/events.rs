@@ -50,7 +50,8 @@ fn summary(status: &Value) -> Option<Summary<'_>> {
         });
     }
     let reason = text("/reason").or_else(|| text("/phase"))?;
-    // A process that has started but is pending has a Job whose pods do not run, which deserves a warning.
+    // A DataProcess that is `Pending` although it has a start time already has a Job, but the Job's pods cannot run.
+    // That deserves a warning.
     let is_held_up = phase == "Pending" && text("/startedTime").is_some();
     let is_warning = phase == "Failed" || is_held_up || ["NoDataset", "HubAway"].contains(&reason);
     Some(Summary { phase, reason, message: text("/message").unwrap_or(phase), is_warning })

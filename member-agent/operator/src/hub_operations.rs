@@ -46,7 +46,7 @@ fn idle<O: HubOperation>(operation: &mut O, phase: OperationPhase, reason: Reaso
     }
 }
 
-/// Builds the registration that asks the hub to run an operation on the dataset with this namespace and hub name.
+/// Builds the registration that asks the hub to run an operation on a dataset, given by its namespace and name there.
 fn registration<O: HubOperation>(
     own: &O,
     (namespace, dataset): NamespacedName,
@@ -86,7 +86,8 @@ impl Context {
         read(&*self.datasets.get(&reference(&self.kind, namespace, name))?).ok()
     }
 
-    /// The namespace and hub name of the dataset that an operation works on, or why it must wait.
+    /// The dataset that an operation works on, by its namespace and its name on the hub, or why the operation must
+    /// wait.
     fn hub_dataset<O: HubOperation>(&self, operation: &O) -> Result<NamespacedName, String> {
         let (namespace, name) = operation.dataset_of();
         let local = if namespace == operation.meta().namespace { self.local_dataset(namespace, name) } else { None };

@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::informer::{debounce, reference};
 use crate::service::Service;
 
-/// The cluster's Datasets, and the hub names of its operations.
+/// The cluster's Datasets, and the names that its operations have on the hub.
 type Inventory = (Vec<NamespacedName>, Vec<NamespacedName>);
 
 /// Debounce delay.
@@ -254,7 +254,8 @@ async fn create_local_dataset(
     let mount = |source: &fluvial_model::protocol::desired::Endpoint| json!({ "mountPoint": source.uri.to_string(), "name": name, "path": format!("/{}", source.path) });
     let mounts: Vec<Value> = cache.sources.iter().map(mount).collect();
     let access = if cache.write_targets.is_empty() { "ReadOnlyMany" } else { "ReadWriteMany" };
-    // A relayed dataset shows no sources: here their addresses would name other claims and stores.
+    // A dataset that is read through a relay lists no sources, because in this cluster their addresses would name other
+    // claims and stores.
     let mut spec = json!({ "accessModes": [access] });
     if !mounts.is_empty() {
         spec["mounts"] = mounts.into();

@@ -121,7 +121,7 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
     tokio::join!(watch, reconcile);
 }
 
-/// By machine, the rules that it does not meet.
+/// For each node that fails any of the rules, the names of the rules that it fails.
 fn unmet(rules: &BTreeMap<String, &WorkerNodes>, machines: &[Arc<Node>]) -> HashMap<String, BTreeSet<String>> {
     let lacks = |machine: &Arc<Node>| {
         let taints = machine.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();

@@ -75,7 +75,8 @@ pub(crate) struct ClaimFinder<'a> {
 
 impl<'a> ClaimFinder<'a> {
     pub(crate) fn new(context: &'a Context) -> Self {
-        // A restarted agent has not registered its Datasets yet, but their volumes have the hub's names.
+        // A restarted agent has not registered its Datasets yet, so also take their names on the hub from their
+        // volumes.
         let of_volumes = context.volumes.state().into_iter().filter_map(|volume| {
             let (namespace, on_hub) = volume.spec.as_ref()?.csi.as_ref()?.volume_handle.split_once('/')?;
             let (_, name) = claimed_by(&volume)?;
@@ -104,14 +105,15 @@ impl<'a> ClaimFinder<'a> {
         object.labels().contains_key(dataset::FROM_HUB).then(|| short_hash(request, 16))
     }
 
-    /// Why pods cannot use a claim. Its Dataset may know a reason even if it is bound, such as an engine that is down.
+    /// Why pods cannot use a claim. Even a bound claim may be unusable, for example if its Dataset's engine is down.
     fn problem(&self, cache: &CacheWork, version: Option<&str>) -> Option<Problem> {
         let claim = match self.find(cache, version) {
             Ok(claim) => claim,
             Err(problem) => return Some(problem),
         };
         let object = self.context.datasets.get(&reference(&self.context.kind, &cache.dataset.namespace, &claim))?;
-        // With a bound claim, `Failed` is about the last scan, or about the cache, which reports its own failures.
+        // `Failed` is no problem of a bound claim: it refers to the last scan or to the cache, which reports its own
+        // failures.
         if matches!(object.data["status"]["phase"].as_str(), Some("Bound" | "Failed")) {
             return None;
         }
@@ -134,7 +136,8 @@ impl<'a> ClaimFinder<'a> {
         if self.shows(&claim, cache, Some(number)) {
             return Ok(claim);
         }
-        // A version needs its dataset's Dataset, but not that Dataset's claim.
+        // A version's claim depends on the main Dataset object, but not on that Dataset's own claim. So a refusal of
+        // the main claim is ignored as long as the Dataset exists.
         if let Err(problem) = self.find(cache, None)
             && !problem.retrying
             && (problem.reason != Reason::ClaimRefused || self.dataset(namespace, name).is_none())
@@ -203,7 +206,7 @@ impl<'a> ClaimFinder<'a> {
         match self.context.hub_name_of(namespace, name) {
             Some(on_hub) if on_hub != cache.dataset.name => name_taken(&dataset),
             None if has_failed || shared::refers_to(&dataset).is_some() => name_taken(&dataset),
-            // It may turn out to be the same dataset, as after a rejoin.
+            // Once registered, the Dataset may turn out to be the wanted one, as after the cluster has joined again.
             _ => pending(format!("the cluster's Dataset \"{name}\" is being registered")),
         }
     }

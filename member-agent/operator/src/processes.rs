@@ -251,7 +251,7 @@ impl Context {
     /// The claim by which pods read a dataset, once it exists.
     fn claim_of(&self, process: &DataProcess, namespace: &str, dataset: &str) -> Option<String> {
         let named = (namespace.to_owned(), dataset.to_owned());
-        // A process from the hub refers to the dataset by its hub name.
+        // A process from the hub names the dataset as the hub does, which may differ from the Dataset's name here.
         let from_hub = process.metadata.labels.contains_key(FROM_HUB);
         let (_, name) = if from_hub { self.called().remove(&named).unwrap_or(named) } else { named };
         let claim = kube::runtime::reflector::ObjectRef::new(&name).within(namespace);

@@ -1,4 +1,4 @@
-//! ⑤ Finds out when the last pod has ended that uses a version which the hub has released.
+//! ⑤ Finds out when no pod uses a *released* version any more, that is, one which the hub no longer needs here.
 //!
 //! Pods are listed only while something is released.
 
@@ -18,7 +18,7 @@ use crate::named_claims::{self, Pods};
 pub(crate) struct UsedClaims(HashMap<String, Option<BTreeSet<String>>>);
 
 impl UsedClaims {
-    /// The released versions of a cache that no pod uses. None counts as unused if the API server fails.
+    /// The released versions of a cache that no pod uses. If the pods cannot be listed, their claims count as used.
     pub(crate) async fn unused(&mut self, context: &Context, cache: &CacheWork) -> ClaimedVersions {
         let mut unused = cache.released_claims();
         if unused.is_empty() {
@@ -35,7 +35,8 @@ impl UsedClaims {
             match reference.map(str::parse::<u64>) {
                 None => unused.current = false,
                 Some(Ok(number)) => _ = unused.pinned.remove(&number),
-                // A pod has the version that the tag stood for when it started, which only its node knows.
+                // This volume names a tag. Its pods have whichever version the tag meant when they started, which only
+                // their nodes know, so any version may be in use.
                 Some(Err(_)) => unused.pinned.clear(),
             }
         }

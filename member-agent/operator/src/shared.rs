@@ -244,7 +244,8 @@ impl Context {
         {
             return Some(Notice { reason: Reason::ReadsFailing, message: dataset::describe_failed_read(read) });
         }
-        // The claim of a tag refers to a version by its number, so only its name has the tag.
+        // The Dataset that was created for a tag refers to the version by number, so take the tag from that Dataset's
+        // name.
         let of_claim = dataset.metadata.name.strip_prefix(name.as_str()).and_then(|rest| rest.strip_prefix('.'));
         let reference = of_claim.filter(|_| dataset.metadata.labels.contains_key(VERSION_CLAIM)).unwrap_or(version);
         if let Some(notice) = cache.notices.get(reference) {
@@ -282,8 +283,8 @@ impl Context {
         Ok(shows_source && (self.has_live_claim(source) || self.is_claim_in_use(dataset).await?))
     }
 
-    /// The status of one version of the dataset with this hub name. If the version is not in the cluster, the reference
-    /// keeps its claim, but new pods cannot mount it.
+    /// The status of one version of the dataset that has this name on the hub. If the version is not in the cluster,
+    /// the reference keeps its claim, but new pods cannot mount it.
     fn version_status(
         &self,
         source: &DatasetStatus,
@@ -306,7 +307,7 @@ impl Context {
         Ok(status)
     }
 
-    /// Resolves a reference to a version that pods may mount. `on_hub` is the dataset's namespace and hub name.
+    /// Resolves a reference to a version that pods may mount. `on_hub` is the dataset's namespace and name on the hub.
     pub(crate) fn placed_version(&self, on_hub: &NamespacedName, reference: &str) -> Result<PinnedVersion, Refused> {
         let version =
             self.dataset_states().get(on_hub).and_then(|state| state.cache.as_ref()?.version(reference).cloned());

@@ -66,7 +66,8 @@ fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
     for (on_hub, state) in &*context.dataset_states() {
         for version in state.cache.iter().flat_map(|cache| &cache.versions).filter(|version| !version.released) {
             let (namespace, name) = called.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
-            // The name may belong to another Dataset, whose version of the same number has other files.
+            // In this cluster the name may belong to a different dataset, whose version of the same number has other
+            // files.
             let is_same = context.hub_name_of(namespace, name).map(|known_as| known_as == on_hub.1);
             if !is_same.unwrap_or(!state.is_placed_by_hub()) {
                 continue;

@@ -179,7 +179,7 @@ impl Failover {
     }
 }
 
-/// Whether nobody has answered a connection, as when a machine is dead, rather than refused it.
+/// Whether a connection attempt got no answer at all, as when a machine is dead. A refusal counts as an answer.
 fn is_silence(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
         .filter_map(|error| error.downcast_ref::<std::io::Error>())

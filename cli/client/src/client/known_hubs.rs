@@ -11,7 +11,7 @@ use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-/// The extension of a kubeconfig's cluster that lists further hubs: `{servers: [URL]}`.
+/// The name of the kubeconfig extension that lists a fleet's other hubs, in the form `{servers: [URL]}`.
 const EXTENSION: &str = "fluvial.io/hubs";
 
 #[derive(Debug, Clone, Default)]

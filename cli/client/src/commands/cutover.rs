@@ -113,10 +113,10 @@ pub(crate) async fn cutover(kubeconfig: Option<PathBuf>, arguments: Cutover) -> 
         match loss(&client, start.namespace.of(&client), name, reference).await {
             Ok(loss) => {
                 loss.lines.iter().for_each(|line| eprintln!("{}", output::plain(line)));
-                // A reference by time could mean another version later.
+                // Pin the version's number, because a time might select another version when the cutover runs.
                 spec.version = loss.version.to_string();
             }
-            // The operation says what is wrong with the name or the version.
+            // Carry on: the operation itself will report an unknown dataset or version.
             Err(error) if error.downcast_ref().is_some_and(client::Failure::is_not_found) => {}
             // The cutover must still work for a user who may not list files, or if a manifest is gone.
             Err(error) => eprintln!("warning: the files that are lost by going back cannot be listed: {error:#}"),

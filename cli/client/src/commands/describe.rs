@@ -23,7 +23,7 @@ use crate::kinds::{Kind, Kinds};
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
-/// Each cache that is shown costs a request.
+/// The maximum number of caches to show, since each one costs a request.
 const MAX_CACHES: usize = 20;
 
 #[derive(Debug, Args)]
@@ -92,7 +92,7 @@ pub(crate) async fn show(client: &Client, kind: &str, namespace: &str, name: &st
     output::say(&[caches, events].concat())
 }
 
-/// The summary of an object whose row in a list says what matters, followed by its unmet conditions.
+/// Summarises an object by the columns that `fluvial get` shows for it, followed by its unmet conditions.
 async fn columns(client: &Client, kind: &Kind, object: &Value) -> Result<Vec<Line>> {
     let which = ObjectFilter { name: object["metadata"]["name"].as_str(), ..ObjectFilter::default() };
     let cells = get::cells(client, kind, which).await?;
@@ -127,7 +127,7 @@ async fn caches(client: &Client, namespace: &str, object: &Value) -> Result<Vec<
         Some("Placement") => object["spec"]["datasets"]["names"].as_array().map_or(&[][..], Vec::as_slice),
         _ => return Ok(Vec::new()),
     };
-    // Valid names need no escapes.
+    // Valid names contain no quotes, so they can go into the SQL unescaped.
     let names = datasets.iter().filter_map(Value::as_str).collect::<Vec<_>>().join("', '");
     let sql = format!(
         "select dataset || '.' || cluster as name from cache_locations \

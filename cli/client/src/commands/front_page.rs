@@ -35,7 +35,7 @@ pub(crate) fn readers(readers: &[Reader]) -> String {
     Vec::from_iter(named.chain(["the fleet's administrators".to_owned()])).join(", ")
 }
 
-/// `name` is the dataset's, and `flag` is what a command needs to find its namespace.
+/// Summarises the dataset `name`. `flag` is the namespace option to append to suggested commands, and may be empty.
 pub(crate) fn summary(about: &About, name: &str, flag: &str) -> Vec<Line> {
     let mut lines = Vec::new();
     lines.extend(about.changed_time.map(|time| Line::fact("Changed", &when(time))));
@@ -52,7 +52,7 @@ pub(crate) fn summary(about: &About, name: &str, flag: &str) -> Vec<Line> {
     lines
 }
 
-/// A further line of the fact above it.
+/// An indented line that continues the labelled line above it.
 fn continued(text: &str) -> Line {
     Line::plain(format!("{:12}{text}", ""))
 }

@@ -112,7 +112,7 @@ fn table(items: &[Value]) -> String {
 /// If the hub refuses, or on timeout.
 pub async fn remove(client: &Client, id: u64, within: Duration) -> Result<()> {
     client::write(client, Method::DELETE, &format!("{HUBS}/{id}?timeoutSeconds={}", within.as_secs()), None).await?;
-    // Two more seconds for a removal that began at the last moment.
+    // Wait two seconds longer than the hub does, in case the removal began just before the hub's deadline.
     let removed = wait::until(within + Duration::from_secs(2), async |_| {
         let is_member = members(client).await?.iter().any(|hub| hub.get("id").and_then(Value::as_u64) == Some(id));
         Ok(if is_member { Check::QUIET } else { Check::Done(()) })

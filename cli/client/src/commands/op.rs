@@ -192,7 +192,7 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
         Some(operation::path(info, namespace, name).map(Into::into))
     };
     let mut reporters = started.chain([(info.kind, name)]).filter_map(path).collect::<Result<Vec<_>>>()?;
-    // With several targets, each has an operation of its own. A follower deletes those after each pass.
+    // A sync to several targets has one operation for each. With `--follow`, those are deleted after each pass.
     let targets = object["status"]["targets"].as_array().into_iter().flatten();
     for part in targets.filter_map(|target| target["operation"].as_str()) {
         let path = operation::path(info, namespace, part)?;

@@ -201,7 +201,7 @@ pub(crate) async fn wait(
     wait_since(client, named, timeout, form, None).await
 }
 
-/// Like [`wait()`]. `created` is when this command has created the operation, if it has.
+/// Like [`wait()`]. If this command created the operation, `created` is the time at which it did.
 async fn wait_since(
     client: &Client,
     named: Named<'_>,
@@ -239,7 +239,7 @@ async fn wait_since(
 async fn show_result(client: &Client, info: &KindInfo, operation: &Value, waited: Option<Duration>) -> Result<()> {
     let namespace = output::cell(&operation["metadata"]["namespace"]);
     let mut parts = Vec::new();
-    // A follower deletes its parts, and its own message names each target.
+    // A sync with `--follow` deletes the operations of its targets, so its own message, which names each, is shown.
     if operation["spec"]["mode"] == "sync" && operation["spec"]["follow"].is_null() {
         let targets = operation["status"]["targets"].as_array().into_iter().flatten();
         for part in targets.filter_map(|target| target["operation"].as_str()) {

@@ -18,13 +18,14 @@ use crate::args::namespace_flag;
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
-/// How many lines a first sync may print, and a later one. Causes give way to keep to this.
+/// How many lines the result of a first sync may take. Fewer causes are listed to stay within the limit.
 const FIRST_LINES: usize = 10;
+/// The same limit for a later sync to the same target.
 const REPEAT_LINES: usize = 5;
 /// A longer message gets a line for each of its clauses.
 const MAX_MESSAGE: usize = 100;
 
-/// An operation that has ended, or a follower between two passes.
+/// The result of an operation that has ended, or of the last pass of a sync with `--follow`.
 pub(crate) struct Outcome {
     /// What the operation is to a user, such as `sync` or `backup`.
     work: String,
@@ -33,7 +34,8 @@ pub(crate) struct Outcome {
     /// For other kinds than DataMigrate, only `operation` is set.
     status: DataMigrateStatus,
     took: Option<Duration>,
-    /// Whether it is one of several targets, so that the command's error does not say whose causes these are.
+    /// Whether this is the result for one of several targets. The command's error then does not say which target the
+    /// listed causes belong to.
     is_part: bool,
 }
 
@@ -60,7 +62,7 @@ impl Outcome {
         Ok(Self { work: work_of(operation), name, status, took: waited.or(ran), is_part: false })
     }
 
-    /// The same result, with advice that names the operation which this one is a part of.
+    /// Marks this result as a part of the operation `whole`, so that suggested commands name that operation.
     pub(super) fn within(self, whole: &Self) -> Self {
         Self { is_part: self.name != whole.name, name: whole.name.clone(), ..self }
     }
@@ -80,7 +82,7 @@ impl Outcome {
         let notes = self.notes();
         let is_repeat = self.is_sync() && self.status.changes.is_some_and(|changes| changes.previous_files > 0);
         let limit = if is_repeat { REPEAT_LINES } else { FIRST_LINES };
-        // One line is for the command that lists the entries, and one for an error.
+        // Reserve one line for the command that lists all entries and, after a failure, one for the error.
         let room = limit.saturating_sub(others + lines.len() + notes.len() + 1 + usize::from(!self.is_success()));
         let reports = self.reports();
         let (causes, is_whole) = causes(&reports, if output::is_verbose() { usize::MAX } else { room.max(1) });
@@ -145,7 +147,8 @@ impl Outcome {
 
     fn sync_lines(&self) -> Vec<Line> {
         let DataMigrateStatus { operation, changes, account, .. } = &self.status;
-        // A pass that was stopped before it wrote has no account, and its changes are only a plan.
+        // A pass that was stopped before it wrote anything has no account. Its changes were only planned, so they are
+        // not reported as done.
         let done = changes.filter(|_| self.is_success() || account.is_some()).map(|changes| Changes {
             removed: account.map_or(changes.all_removed(), |account| account.removed),
             removed_foreign: 0,
@@ -206,7 +209,8 @@ impl Outcome {
     }
 }
 
-/// The lines for each target of one command, which prints `others` lines beside them. Causes are not repeated.
+/// Lays out the result for each target of one command, without repeating causes. `others` is the number of lines that
+/// the command prints besides these.
 pub(super) fn of_targets(outcomes: &[Outcome], others: usize) -> Vec<Vec<Line>> {
     let is_repeated = |at: usize| outcomes[..at].iter().any(|earlier| outcomes[at].has_causes_of(earlier));
     let least = |outcome: &Outcome| outcome.summary().len() + outcome.notes().len();
@@ -250,7 +254,7 @@ fn sizes(done: &Changes) -> String {
     others.fold(output::bytes(done.bytes), |text, (bytes, what)| format!("{text}, {} {what}", output::bytes(*bytes)))
 }
 
-/// One of the hub's messages after `start`. If it is long, its further clauses become notes before the causes.
+/// Formats a message of the hub, prefixed with `start`. In a long message, each clause after the first becomes a note.
 fn sentences(tone: Tone, start: &str, message: &str) -> Vec<Line> {
     let clauses = if message.len() > MAX_MESSAGE { output::clauses(message) } else { vec![message] };
     let Some((first, further)) = clauses.split_first() else { return Vec::new() };
@@ -263,7 +267,7 @@ fn sentences(tone: Tone, start: &str, message: &str) -> Vec<Line> {
 fn brief(cause: &ReportedCause) -> ReportedCause {
     let clauses = output::clauses(&cause.message);
     match clauses.first() {
-        // A loss has no remedy, whereas the later clauses about a failure are one.
+        // Only a message about dropped metadata is shortened. In other messages, the later clauses give the remedy.
         Some(first) if cause.has_reason(FileReason::MetadataDropped) && cause.message.len() > MAX_MESSAGE => {
             ReportedCause { message: (*first).to_owned(), ..cause.clone() }
         }

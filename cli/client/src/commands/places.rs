@@ -62,8 +62,8 @@ impl AccessArgs {
     }
 }
 
-/// Fails if an argument names no dataset or Storage but does name a local folder, and suggests writing `./NAME`. So it
-/// does if the name is that of a dataset or a Storage which was registered for another place.
+/// Refuses a bare name that probably means a local folder, and suggests writing `./NAME`. That is the case if the
+/// folder exists, and the name belongs to no dataset or Storage, or to one that was registered for another place.
 pub(super) async fn refuse_bare_folders(
     client: &Client,
     namespace: &str,
@@ -87,7 +87,7 @@ pub(super) async fn refuse_bare_folders(
         let Ok(Some(dataset)) = objects::get::<Dataset>(client, namespace, name).await else { continue };
         let [source] = dataset.sources() else { continue };
         let here = location::parse(name)?;
-        // The user may not even know that a command has registered a dataset of this name.
+        // An earlier command may have registered a dataset of this name for another folder, without the user noticing.
         if is_registered(&dataset.metadata) && source.mount_point != here.to_string() {
             let source = output::plain(&source.mount_point);
             let meaning = format!(
@@ -106,7 +106,7 @@ pub(super) async fn refuse_bare_folders(
             let uri = output::plain(&storage.spec.uri);
             let meaning =
                 format!("\"{name}\" means the Storage at {uri}, not the folder here: write either that, or ./{name}");
-            // A command that names only datasets is probably about a Storage too.
+            // If all sources are dataset names, the target probably does mean the Storage, so a warning is enough.
             ensure!(!datasets.iter().any(|source| is_location(source) || Path::new(source).is_dir()), meaning);
             eprintln!("warning: {meaning}");
         }
@@ -114,7 +114,7 @@ pub(super) async fn refuse_bare_folders(
     Ok(())
 }
 
-/// The request for these arguments, which does not say yet what to do with them.
+/// Builds a request that names these sources and targets. The caller adds what the hub is to do with them.
 pub(crate) async fn request(
     client: &Client,
     sources: &[String],
@@ -159,7 +159,8 @@ pub(crate) async fn request(
     })
 }
 
-/// The hub's message on an invalid object, as one about a command line, which may have an option of the field's name.
+/// Rewords the hub's message about an invalid object for the command line: drops the object's name, and names the
+/// option instead of the field where there is one.
 fn without_object(message: &str) -> String {
     let fault = message.split_once(" is invalid: spec.").and_then(|(_, fault)| fault.split_once(": "));
     let Some((field, why)) = fault else { return message.to_owned() };
@@ -182,7 +183,7 @@ pub(crate) async fn send(client: &Client, namespace: &str, request: &LocationReq
         answer => answer?,
     };
     let answer: LocationAnswer = serde_json::from_value(answer)?;
-    // A listing or a comparison changes nothing, and its errors name the server.
+    // Without `-v`, a listing or a comparison prints no notes: it changes nothing, and its errors name the server.
     let only_reads = request.list.is_some() || request.compare;
     for note in &answer.notes {
         if output::is_verbose() || !(only_reads || answer.minor_notes.contains(note)) {

@@ -12,8 +12,9 @@ use tokio::time::Instant;
 use crate::output::{self, places};
 use crate::wait::WaitReason;
 
-/// The time between two lines of a log, and the time before its first line if the operation waits for something.
+/// The time between two progress lines, if the output is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(30);
+/// The time before the first such line, if the operation is waiting for something.
 const FIRST_REASON: Duration = Duration::from_secs(10);
 /// Every operation waits for a moment before it starts, and the reasons for that are not shown.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -138,7 +139,7 @@ fn activity(status: &CommonStatus) -> &str {
     }
 }
 
-/// What the operation waits for, if anything. The files that it leaves out are in its result.
+/// What the operation waits for, if anything. A message about skipped files does not count: the result lists those.
 fn hindrance(status: &CommonStatus) -> Option<&str> {
     let is_about_files = status.message.starts_with(&format!("{}: ", Reason::Skipping));
     Some(status.message.as_str()).filter(|message| !message.is_empty() && !is_about_files)

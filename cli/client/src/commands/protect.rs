@@ -205,7 +205,8 @@ async fn apply_locations(client: &Client, namespace: &str, arguments: &Arguments
     Ok(Applied { rule: answer.rule, outcome: answer.rule_outcome, plan: answer.rule_plan })
 }
 
-/// Needs only the routes for CopyRules, which hubs of earlier releases have too.
+/// Creates or changes a rule for named datasets and Storages. This uses only the API for CopyRules, so it also works
+/// with hubs of earlier releases.
 async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) -> Result<Applied> {
     const ATTEMPTS: usize = 8;
     ensure!(
@@ -219,7 +220,7 @@ async fn apply_names(client: &Client, namespace: &str, arguments: &Arguments) ->
         objects::check_exists::<Storage>(client, "", storage).await?;
     }
     let change = arguments.change(&arguments.datasets, &arguments.to);
-    // The hub explains why a rule cannot name a version.
+    // Drop any `@REF` from the rule's name, so that the request reaches the hub, which explains why it is refused.
     let name = arguments.name.clone().unwrap_or_else(|| split_reference(&change.default_name()).0.to_owned());
     let path = objects::path(&CopyRule::INFO, namespace, Some(in_path("rule", &name)?));
     let mut planned = None;
@@ -336,8 +337,8 @@ async fn wait(client: &Client, rule: &CopyRule, limit: Duration) -> Result<CopyR
     objects::until(client, namespace, name, limit, &format!("rule \"{name}\""), judge).await
 }
 
-/// Lists the sources of a rule that is met, and waits until its copies have what was found. The user may unplug the disk
-/// as soon as the command has ended.
+/// Scans the sources of a rule that is met, and waits until its copies have the files that were found. The wait matters
+/// because the user may unplug the disk as soon as the command has ended.
 async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Result<CopyRule> {
     let deadline = tokio::time::Instant::now() + limit;
     let namespace = &rule.metadata.namespace.clone();
@@ -359,7 +360,8 @@ async fn catch_up(client: &Client, mut rule: CopyRule, limit: Duration) -> Resul
             let storages: Vec<_> =
                 rules.filter(|state| state.rule == rule.metadata.name).flat_map(|state| &state.storages).collect();
             let copies = status.homes.iter().filter(|home| storages.contains(&&home.storage));
-            // A pass may find that the listed files are an earlier version, which then becomes current again.
+            // A sync may find that the scanned files equal an earlier version, which then becomes current again. So the
+            // current version counts even if its number is lower.
             let has_listed = |home: &&Home| {
                 status.has_current(home)
                     || status.version_of(&home.root).is_some_and(|version| version.number >= listed)

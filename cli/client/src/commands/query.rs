@@ -96,8 +96,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
         Consistency::Linearizable => "linearizable",
         Consistency::Stale => "stale",
     };
-    // Ask for PostgreSQL's rules only on a terminal, so that scripts keep SQLite's. An older hub ignores `rules`, and
-    // only warns if the results would differ.
+    // Ask for PostgreSQL's semantics only on a terminal, so that scripts keep those of SQLite. An older hub ignores
+    // `rules`, and only warns if the results would differ.
     let path = format!("{QUERY}?compare=true{}", if terminal { "&rules=postgresql" } else { "" });
     let response = client::open(&client, call(&path, &sql, form, consistency)).await?;
     client::print_warnings(response.headers());

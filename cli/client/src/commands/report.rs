@@ -27,7 +27,7 @@ pub enum Form {
 pub(crate) struct Reporter {
     /// Its API path.
     pub path: String,
-    /// The copy that its rows are about, if the list has rows about several.
+    /// The URI of the copy that this report is about. It is set only if reports on several copies are listed together.
     pub copy: Option<String>,
 }
 

@@ -75,7 +75,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     print_table(rows("files"), &["namespace", "dataset", "version", "size", "path"], &[2, 3])
 }
 
-/// Where a dataset has matched. If only its name has, its description follows.
+/// Describes which fields of a dataset matched. If only the name did, the dataset's description is added.
 fn matches(hit: &Value) -> String {
     let place = |found: &Value| match output::cell(&found["field"]) {
         field if field == "name" => field,

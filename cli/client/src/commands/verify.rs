@@ -24,7 +24,7 @@ use crate::output::{self, Line, Tone};
 use crate::{client, objects};
 
 const COMPARISON_TIMEOUT: Duration = Duration::from_hours(24);
-/// With more entries that cannot be compared, a comparison gives their causes instead of their names.
+/// How many entries that could not be compared are named. If there are more, only their causes are shown.
 const NAMED_LEFT_OUT: u64 = 10;
 
 #[derive(Debug, Args)]

@@ -8,13 +8,13 @@ use clap::{Arg, Command};
 
 use super::layout::{GROUPS, HEADING, NAME};
 
-/// The height of a screen whose size is unknown, and the least that is assumed.
+/// The screen height to assume if the real height is unknown or smaller.
 const USUAL_LINES: usize = 24;
 
 fn screen_lines() -> usize {
     let stated = std::env::var("LINES").ok().and_then(|lines| lines.parse().ok());
     let measured = || terminal_size::terminal_size_of(std::io::stdout()).map(|(_, height)| height.0.into());
-    // The prompt needs a line too.
+    // Leave one line for the shell's prompt.
     stated.or_else(measured).unwrap_or(0).max(USUAL_LINES) - 1
 }
 

@@ -11,7 +11,8 @@ use crate::location::is_location;
 
 pub(super) const ONE_SOURCE: &str = "a sync has one source: run 'fluvial sync SOURCE --to TARGET --no-delete' for each";
 
-/// The tips for the words after the program's name. Empty if they are no command on folders or URIs.
+/// Returns tips for the command line `words`, which excludes the program's name. There are none unless it looks like a
+/// command on folders or URIs.
 pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     let is_prefix = |word: &&&str| matches!(**word, "rclone" | "aws" | "s3" | "dataset");
     let (prefix, rest) = words.split_at(words.iter().take_while(is_prefix).count());
@@ -89,7 +90,7 @@ pub(super) fn tips(root: &Command, words: &[&str]) -> Vec<String> {
     tips
 }
 
-/// The arguments of a guess, with the options in Fluvial's words.
+/// The arguments of a command line that was written for another tool, with its options translated into Fluvial's.
 #[derive(Default)]
 struct Guess<'a> {
     operands: Vec<&'a str>,
@@ -188,7 +189,7 @@ fn takes_value(option: &Arg) -> bool {
     option.get_action().takes_values() && !option.is_require_equals_set()
 }
 
-/// An option's value for a tip. That of a backend option may be a key, and is not repeated.
+/// Formats an option's value for a tip. A backend option's value may be a secret, so it is replaced by `VALUE`.
 fn without_secret(name: &str, value: &str) -> String {
     match value.split_once('=') {
         Some((key, _)) if name.ends_with("-option") => quoted(&format!("{key}=VALUE")),
@@ -211,7 +212,8 @@ fn location(operand: &str, may_be_name: bool) -> String {
     })
 }
 
-/// A word for a shell, without the password of a URI. It gets double quotes, because the tip is in single ones.
+/// Quotes a word for a shell, and hides the password if it is a URI. Double quotes are used because the whole tip is
+/// shown in single ones.
 fn quoted(word: &str) -> String {
     let word = fluvial_base::text::plain_lines(&if word.contains("://") { redacted(word) } else { word.to_owned() });
     if !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_./:=@,+%".contains(letter)) {

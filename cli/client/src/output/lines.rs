@@ -76,7 +76,7 @@ impl Line {
     }
 }
 
-/// How the far end of an output shows text.
+/// How an output stream shows text: its width, and whether it has colours.
 #[derive(Clone, Copy)]
 struct Screen {
     /// `None` for a pipe or a file.
@@ -94,12 +94,12 @@ impl Screen {
         }
     }
 
-    /// The lines of a text as this screen gets them. They must have no control characters.
+    /// Breaks a text into lines and colours it for this screen. The text must have no control characters.
     fn render(self, tone: Tone, text: &str) -> String {
         let render_line = |line: &str| {
             let line = match self.width {
                 Some(width) => wrap(line, width),
-                // Logs are searched by the line, and an error must be found whole.
+                // Keep an error on one line, so that a search of a log finds all of it.
                 None if line.starts_with("error:") => line.to_owned(),
                 None => by_clauses(line),
             };
@@ -122,7 +122,7 @@ pub(crate) fn write(bytes: &[u8]) -> Result<()> {
     }
 }
 
-/// Prints lines that have the result of a command, unless it is to be quiet.
+/// Prints the result of a command, unless `-q` was given.
 ///
 /// # Errors
 /// If writing fails for a reason other than a closed pipe.

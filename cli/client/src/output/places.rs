@@ -26,7 +26,7 @@ pub fn as_typed(text: &str) -> String {
     all.iter().fold(text.to_owned(), |text, (uri, typed)| replace_path(&text, uri, typed))
 }
 
-/// Like [`as_typed`], and every other folder becomes a path too.
+/// Like [`as_typed`], but also turns all other `file://` URIs into paths, with `~` for the home directory.
 #[must_use]
 pub fn as_paths(text: &str) -> String {
     let mut text = as_typed(text);
@@ -41,7 +41,7 @@ fn replace_path(text: &str, uri: &str, short: &str) -> String {
     let mut parts = text.split(uri);
     let mut replaced = parts.next().unwrap_or_default().to_owned();
     for rest in parts {
-        // A full stop at the very end closes a sentence.
+        // A full stop at the very end of the text closes a sentence, and is not part of the name.
         let is_whole = matches!(rest, "" | ".") || rest.starts_with(['/', ' ', ',', ';', ':', ')', '"', '`', '\n']);
         replaced.extend([if is_whole { short } else { uri }, rest]);
     }

@@ -15,7 +15,7 @@ const MIN_COLUMN: usize = 10;
 const PIPE_WIDTH: usize = 120;
 /// A last column with one of these headings moves below its row if the table is too wide.
 const EXPLANATIONS: [&str; 4] = ["MESSAGE", "NOTE", "REASON", "WHY"];
-/// The columns that are never cut. A state may end in a reservation.
+/// The columns that are never cut. The end of a state may qualify its beginning, so a cut state would mislead.
 const WHOLE: [&str; 2] = ["NAME", "STATE"];
 
 /// Rows under headings, fitted to the terminal if there is one. The columns in `right` are aligned right.

@@ -162,12 +162,13 @@ impl Pod {
     }
 
     async fn recover_if_asked(&self) -> Result<()> {
-        // A hub must start without the API server, too.
+        // Ignore errors, because a hub must be able to start while the Kubernetes API server is down.
         let annotations = self.read_secret().await.ok().and_then(|secret| secret.metadata.annotations);
         if annotations.unwrap_or_default().get(RECOVER_FROM).is_none_or(|pod| pod != self.name()) {
             return Ok(());
         }
-        // The request holds for one start. After a later power cut, it would split the fleet.
+        // Clear the request first, so that it applies to this start only. If it stayed, a restart after a later power
+        // cut would split the fleet.
         self.patch_secret(&json!({ "metadata": { "annotations": { RECOVER_FROM: null } } })).await?;
         ensure!(!self.is_any_hub_running().await, "another hub runs, so this is not the only survivor");
         survivor::prepare(&self.data_dir, self.listen, &self.advertise).await

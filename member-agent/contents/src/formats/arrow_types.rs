@@ -51,7 +51,7 @@ fn name(data_type: &DataType) -> String {
         DataType::Dictionary(indices, values) => {
             format!("dictionary<values={}, indices={}>", name(values), name(indices))
         }
-        // The integers, the decimals, `null` and `binary` differ only in case.
+        // For integers, decimals, `null` and `binary`, PyArrow's names are the Rust library's names in lower case.
         other => other.to_string().to_lowercase(),
     }
 }

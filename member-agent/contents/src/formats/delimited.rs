@@ -44,7 +44,7 @@ struct Shape {
     /// The most frequent number of fields, and how many rows have it.
     width: usize,
     rows: usize,
-    /// That number without the empty fields with which all of those rows end.
+    /// The width without the trailing fields that are empty in all of those rows.
     filled_width: usize,
 }
 
@@ -117,7 +117,7 @@ pub(super) fn parse(file: &Text<'_>, usual: u8) -> Result<Option<Header>, Unread
     };
     let start = preamble_bytes + first.position().map_or(0, |position| position.byte() as usize);
     if first.len() + 1 == shape.filled_width {
-        // R gives the column with the names of the rows no field in the header.
+        // R writes row names as a first column, but gives that column no field in the header. Add an empty one.
         first = std::iter::once("").chain(&first).collect();
     }
     if first.len() > MAX_COLUMNS {
@@ -162,7 +162,7 @@ fn widen(types: &mut [&'static str], record: &StringRecord) {
 }
 
 /// Whether the first row names the columns. It does if one of its fields is text where the other rows have numbers or
-/// times. If they have only text, it does unless it holds something that no column is called.
+/// times. If the other rows have only text, it does unless one of its fields looks like a value, such as a URL.
 fn is_header(first: &StringRecord, types: &[&str]) -> bool {
     if names_years(first) {
         return true;
@@ -174,7 +174,7 @@ fn is_header(first: &StringRecord, types: &[&str]) -> bool {
         let has_unnamed_index = first.get(0) == Some("") && types[0] == "int64";
         return has_unnamed_index || typed.any(|(own, known)| wider(own, known) == STRING);
     }
-    // Dates, amounts and telephone numbers have many spellings that count as text.
+    // Dates, amounts and telephone numbers are often inferred as text, so recognise them by their digits.
     let is_digits = |field: &str| field.matches(char::is_numeric).count() > 2 && !field.contains(char::is_alphabetic);
     let has_value = first.iter().any(|field| is_no_name(field) || is_digits(field));
     let is_only_row = types.iter().all(|known| *known == NULL);

@@ -29,7 +29,7 @@ pub(crate) enum Rows {
 }
 
 impl Rows {
-    /// The rows of `total` bytes, of which `read` bytes had `counted` rows.
+    /// Estimates the number of rows in `total` bytes, given that the first `read` bytes held `counted` rows.
     pub fn extrapolate(counted: u64, read: u64, total: u64) -> Self {
         if read >= total {
             return Self::Exact(counted);
@@ -82,7 +82,8 @@ pub(super) fn check_length(what: &str, length: u64, file_size: u64) -> Result<()
     }
 }
 
-/// The permission to hold a large header and to decode one. It also keeps descriptions to one processor.
+/// Takes the lock that a thread needs to hold a large header or to decode one. This bounds the memory, and also limits
+/// decoding to one processor.
 pub(crate) fn exclusively() -> MutexGuard<'static, ()> {
     static DECODING: Mutex<()> = Mutex::new(());
     DECODING.lock().unwrap_or_else(PoisonError::into_inner)

@@ -13,7 +13,8 @@ use crate::source::SourceFile;
 const HEAD_BYTES: u64 = 512 << 10;
 /// How much of the text in a compressed file is parsed.
 const MAX_TEXT_BYTES: u64 = 4 << 20;
-/// The largest window that a decoder may ask for: that of `xz -9`. It fills no more of it than it decodes.
+/// The base-2 logarithm of the largest window that a decoder may allocate, which is enough for `xz -9`. A decoder
+/// touches only as much of its window as it decodes.
 const MAX_WINDOW_LOG: u32 = 27;
 
 /// The beginning of a text.
@@ -79,7 +80,8 @@ fn decompress(head: &[u8], is_whole: bool) -> Result<(Cow<'_, [u8]>, u64), Unrea
     let ended = read_in_steps(decoder.take(MAX_TEXT_BYTES), &mut text);
     let consumed = (head.len() - rest.len()) as u64;
     match ended {
-        // The decoder may have taken all of its input before it reached the limit.
+        // The text was cut off at the limit, so never report the whole input as consumed, even if the decoder took it
+        // all.
         Ok(()) if text.len() as u64 == MAX_TEXT_BYTES => Ok((text.into(), consumed.min(head.len() as u64 - 1))),
         Ok(()) => Ok((text.into(), head.len() as u64)),
         Err(_) if !is_whole && !text.is_empty() => Ok((text.into(), consumed)),

@@ -71,7 +71,7 @@ pub(super) fn without_row_groups(footer: &[u8]) -> Option<(Vec<u8>, u64)> {
 fn check_elements(input: &mut Input<'_>) -> Result<(), Unread> {
     let damaged = || Unread::invalid(DAMAGED);
     let (_, count) = input.list().ok_or_else(damaged)?;
-    // A list or a map takes up to four elements.
+    // A column that is a list or a map takes up to four schema elements.
     if count > 4 * MAX_COLUMNS as u64 {
         return Err(too_many_columns());
     }
@@ -131,7 +131,8 @@ impl Input<'_> {
         self.advance(length)
     }
 
-    /// The type of a struct's next field, or `Some(None)` at its end. `id` changes from that of the previous field.
+    /// Reads the header of a struct's next field, and returns the field's type, or `Some(None)` at the end of the
+    /// struct. `id` must hold the previous field's id, and is updated.
     fn field(&mut self, id: &mut i64) -> Option<Option<u8>> {
         let byte = self.byte()?;
         if byte & 0xf == 0 {

@@ -41,7 +41,7 @@ pub(crate) fn wider<'a>(one: &'a str, other: &'a str) -> &'a str {
     }
 }
 
-/// Whether a text is something that no column is called, and so must be a value.
+/// Whether a text is too unlikely as a column's name: an email address, a URL, or something very long.
 pub(super) fn is_no_name(text: &str) -> bool {
     let is_address = text.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'));
     is_address || text.contains("://") || text.len() > 200

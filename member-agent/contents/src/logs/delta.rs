@@ -109,7 +109,7 @@ impl Log {
 #[derive(Default)]
 struct Replay {
     metadata: Option<MetaData>,
-    /// The hashes of the files on which a newer action has decided.
+    /// The hashes of the files that a newer action has added or removed. Older actions on these files are ignored.
     decided: HashSet<Digest>,
     partitions: BTreeSet<Digest>,
     files: u64,
@@ -158,7 +158,7 @@ impl Replay {
         if !self.is_complete {
             return;
         }
-        // The same file with other deleted rows is another entry of the table.
+        // Delta identifies an entry by its path together with its deletion vector, so one file can be several entries.
         let mut is_first = |file: &FileAction| {
             let vector = &file.deletion_vector;
             let id = format!("{} {} {}", file.path, vector["pathOrInlineDv"], vector["offset"]);
@@ -201,7 +201,7 @@ impl Replay {
     }
 }
 
-/// A row of a checkpoint as a commit would have it.
+/// Converts a row of a Parquet checkpoint to the JSON that a commit would have for the same action.
 fn to_json(field: &Field) -> Value {
     match field {
         Field::Str(text) => json!(text),

@@ -16,7 +16,8 @@ use crate::source::Sources;
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     newest: Option<(u64, (RelativePath, File))>,
-    /// The file with the latest time. A table that was dropped and created again counts from the beginning.
+    /// The metadata file that was modified last. It may not have the highest number, because the numbers start again
+    /// when a table is dropped and recreated.
     last_written: Option<(RelativePath, File)>,
 }
 

@@ -59,7 +59,7 @@ impl Hasher {
         self.whole.count()
     }
 
-    /// Goes on to `end`, which must be the end of a block or of the file.
+    /// Hashes the file from the current position up to `end`, which must be the end of a block or of the file.
     pub fn read_up_to(&mut self, file: &File, end: u64) -> io::Result<()> {
         let mut buffer = vec![0; (end - self.bytes_read()).min(BUFFER_BYTES) as usize];
         while self.bytes_read() < end {

@@ -116,7 +116,8 @@ impl Progress {
             })
             .await?;
         }
-        // A failed tier may recover later.
+        // If files did not fit while a tier has failed, report that failure, so that the load is retried once it
+        // recovers.
         let failure = if partial.is_some() { shared.store.tier_failure("load") } else { None };
         match (self.first_fault.or(failure), partial) {
             (Some(error), _) => Err(error),
@@ -133,7 +134,7 @@ pub(super) fn no_space_message(files: usize, bytes: u64, first: &str) -> String 
     }
 }
 
-/// Records the source version of every file.
+/// Lists the dataset's sources, and stores in the index which version of each file they have.
 async fn list(shared: &Arc<Shared>, uid: &str, dataset: &str, mounts: &[OpenMount]) -> Result<(), EngineError> {
     let owned = uid.to_owned();
     with_index(shared, "list sources", move |inner| inner.index.clear_listed(&owned)).await?;

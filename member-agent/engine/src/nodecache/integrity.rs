@@ -46,7 +46,8 @@ impl OpenObject {
         Ok(is_untouched(&self.file) || self.conclude(Checksums::of_file(&self.file, self.object.bytes))?.is_some())
     }
 
-    /// Compares what reading the whole file has given with the index. Returns the checksums if the file is intact.
+    /// Compares the checksums `found` by reading the whole file with those in the index. Returns them if the file is
+    /// intact, and discards the file if it is damaged.
     fn conclude(&self, found: io::Result<Checksums>) -> Result<Option<Arc<Checksums>>, EngineError> {
         let Self { shared, object, file } = self;
         let Some(recorded) = shared.store.lock().index.checksums(&object.id)? else { return Ok(None) };
@@ -115,8 +116,8 @@ impl CheckedFile for OpenObject {
     }
 }
 
-/// Verifies an object, and pauses after each step for as long as `pause` says for its bytes. Returns whether the object
-/// is intact, or `None` if it has been evicted.
+/// Verifies an object in steps. After each step it sleeps for `pause(bytes read)`, which limits its rate. Returns
+/// whether the object is intact, or `None` if it has been evicted.
 async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration) -> Result<Option<bool>, EngineError> {
     let shared = shared.clone();
     let open = move || {

@@ -186,15 +186,15 @@ impl Origin {
         self.tag.as_ref().map(|tag| tag.0.clone())
     }
 
-    /// The version at the source of which the downloaded file is a copy, if that is known.
+    /// The tag of the source version that the whole download came from, if that is known.
     pub(super) fn proven_tag(&self) -> Option<String> {
         let deliveries = self.deliveries();
         let whole = deliveries.bytes_by_tag.iter().find(|(_, bytes)| **bytes >= self.file.bytes);
         self.tag().or_else(|| whole.map(|(tag, _)| tag.clone()))
     }
 
-    /// Prepares another download after one with the wrong digest. With `blames_places`, it avoids the places that have
-    /// delivered the last one, and returns whether any other place is left.
+    /// Prepares a new download after one that had the wrong digest. If `blames_places` is set, the new one avoids the
+    /// places that delivered the wrong data, and the result says whether any other place is left.
     pub(super) fn start_again(&self, blames_places: bool) -> bool {
         let places = self.places();
         let mut deliveries = self.deliveries();

@@ -72,8 +72,9 @@ struct Parts {
     uncheckpointed: bool,
     /// Whether the file has been verified and turned into a cache object.
     complete: bool,
-    /// How often verification has failed, and how often it has with no other place left to try.
+    /// How often verification has failed.
     mismatches: u32,
+    /// How often verification has failed with no other place left to try.
     refused: u32,
     /// Which sources or peers supplied the parts.
     from: Provenance,
@@ -473,7 +474,7 @@ impl Partial {
         if finished?.is_some() || retried { Ok(()) } else { Err(self.origin.mismatch()) }
     }
 
-    /// Converts a file system error on this file.
+    /// Marks the file's tier as failed after a write error, and returns the error to report.
     fn refused(&self, error: &std::io::Error) -> EngineError {
         match self.reservation().as_ref() {
             Some(reservation) => reservation.mark_tier_failed("write cached file", error),

@@ -14,8 +14,8 @@ use crate::tree::{Inode, Tree};
 
 const LINK_MODE: u16 = 0o777;
 
-/// The inode number of an entry in the directory `parent`, whose own number is `ino`. For a directory that follows the
-/// dataset, its path is returned too.
+/// The inode number of an entry in the directory `parent`, whose own number is `ino`. If the entry is a directory that
+/// always shows the current version, its path is returned too.
 fn child_number(ino: INodeNo, parent: &Inode, preorder: u64, name: &str, item: &Item) -> (u64, Option<RelativePath>) {
     match item {
         Item::Directory { .. }

@@ -47,7 +47,7 @@ impl Probe {
         self.0.table().file().try_clone()
     }
 
-    /// The inode number of a directory, if the kernel holds it as one that follows the dataset.
+    /// The inode number of a directory that always shows the current version, if the kernel still knows it.
     pub(crate) fn known_directory(&self, path: &RelativePath) -> Option<INodeNo> {
         if path.is_root() {
             return Some(INodeNo::ROOT);

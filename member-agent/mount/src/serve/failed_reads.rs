@@ -42,7 +42,7 @@ impl Slot {
         }
     }
 
-    /// Waits until the last failure is old, and forgets it. This never ends while there is none.
+    /// Waits until the last failure has expired, and forgets it. If there is no failure, this never returns.
     pub(super) async fn expire_failure(&self) {
         let expires = self.state.borrow().failure_expires;
         let Some(expires) = expires else { return std::future::pending().await };

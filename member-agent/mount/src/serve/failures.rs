@@ -62,7 +62,7 @@ where
             if let Ok(outcome) = tokio::time::timeout(SILENCE_PATIENCE, &mut running).await {
                 break outcome;
             }
-            // An error of an earlier attempt says more than this.
+            // Report the silence only if nothing was reported yet: an earlier attempt's error is more informative.
             if !std::mem::replace(&mut is_reported, true) {
                 on_wait(Some(format!("the source has not answered for {} s", SILENCE_PATIENCE.as_secs())));
             }

@@ -26,7 +26,7 @@ const ATTR_CACHE_CAPACITY: usize = 20_000;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What a bucket is to its mount.
+/// The settings with which a mount uses a bucket as a write target.
 pub struct Settings {
     /// The write target's index within the mount.
     pub index: usize,

@@ -475,8 +475,8 @@ fn child(nodes: &Nodes, parent: INodeNo, name: &str) -> Done<RelativePath> {
     nodes.path(parent.0)?.join(name).map_err(|error| bad_path(&error))
 }
 
-/// The path to lock for a request on a file. An open file whose directory is gone too has none, and gets a name that
-/// stands for its inode.
+/// The path to lock for a request on a file. An open file that was deleted together with its directory has no path, so
+/// a name is made up from its inode number.
 fn path_of_file(nodes: &Nodes, ino: INodeNo) -> Done<[RelativePath; 1]> {
     match nodes.last_path(ino.0) {
         Err(_) if nodes.is_gone(ino.0) && nodes.any_handle(ino.0).is_some() => {

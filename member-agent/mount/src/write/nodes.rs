@@ -34,8 +34,8 @@ struct Node {
     detached: bool,
     /// The inode's open handles.
     handles: Vec<(u64, Arc<dyn OpenFile>)>,
-    /// The file of an inode that is gone, after its last close. The kernel may still open an inode that it has looked up
-    /// before, and forgets it at once otherwise.
+    /// The file of an unlinked or replaced inode, kept after its last close because the kernel may still open an inode
+    /// that it looked up earlier. The kernel soon forgets such an inode otherwise, which drops the file.
     last_file: Option<Arc<dyn OpenFile>>,
 }
 

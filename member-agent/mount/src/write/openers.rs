@@ -25,8 +25,9 @@ impl Openers {
         self.all().remove(&handle);
     }
 
-    /// Whether the thread that closes a handle, or the one that opened it, still has a descriptor of it. If the file has
-    /// other handles that write, their descriptors look the same, and count only while the file `is_empty`.
+    /// Whether the thread that closes a handle, or the one that opened it, still has a descriptor for it. Descriptors
+    /// of several writing handles of one file cannot be told apart, so in that case they count only if the file
+    /// `is_empty`.
     pub fn is_still_open(&self, handle: u64, closing: u32, is_empty: bool) -> bool {
         let all = self.all();
         let Some(&(inode, opening)) = all.get(&handle) else { return false };

@@ -56,7 +56,7 @@ struct DirectoryTimes {
     otherwise: SystemTime,
 }
 
-/// What a path is now.
+/// The entry at a path: a file that is open in this mount, or whatever the store has.
 enum Current {
     Open(Arc<Staged>),
     Stored(Found),
@@ -164,19 +164,21 @@ impl S3Target {
         self.bucket.seen(path).map_or_else(|| self.stat_uncached(path), Ok)
     }
 
-    /// Finds what a path is now. That is its open file, unless `stat` shows that the object was replaced from outside.
+    /// Finds the entry at a path. A file that is open there wins, unless `stat` shows that its object was replaced from
+    /// outside the mount.
     fn current(&self, path: &RelativePath, stat: fn(&Self, &RelativePath) -> io::Result<Found>) -> io::Result<Current> {
         let Some(staged) = self.staged(path) else { return stat(self, path).map(Current::Stored) };
         let Some(before) = staged.stored() else { return Ok(Current::Open(staged)) };
         let found = stat(self, path);
-        // If the file was written meanwhile, the store may have answered with its upload.
+        // A different tag proves no outside change if this mount has written the file meanwhile: it may be our own
+        // upload.
         if found.as_ref().is_ok_and(|found| found.tag == before.tag) || staged.stored().as_ref() != Some(&before) {
             return Ok(Current::Open(staged));
         }
         found.map(Current::Stored)
     }
 
-    /// What a path is according to the store, or `None` if it does not exist.
+    /// Finds the entry at a path, bypassing the attribute cache. Returns `None` if there is none.
     fn find(&self, path: &RelativePath) -> io::Result<Option<Current>> {
         if_present(self.current(path, Self::stat_uncached))
     }
@@ -207,7 +209,7 @@ impl S3Target {
         }
     }
 
-    /// Returns the open file for what a path is, and opens it if needed.
+    /// Returns the entry as an open file, and opens it if it is not open yet.
     fn open_file(&self, current: Current) -> io::Result<Arc<Staged>> {
         match current {
             Current::Open(staged) => Ok(staged),
@@ -294,7 +296,8 @@ impl WritableBackend for S3Target {
     }
 
     fn list(&self, path: &RelativePath) -> io::Result<Vec<Listed>> {
-        // New files have no object yet. Look for them first, or one that is uploaded meanwhile would be missed twice.
+        // New files have no object yet. Collect them before listing the store: in the other order, a file that is
+        // uploaded between the two steps would be in neither list.
         let open = self.all_staged(|open| open.parent().as_ref() == Some(path)).into_iter();
         let new = open.filter(|(_, staged)| staged.is_new()).filter_map(|(path, _)| path.name().map(str::to_owned));
         let mut listed: HashMap<String, Kind> = new.map(|name| (name, Kind::File)).collect();

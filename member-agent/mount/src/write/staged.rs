@@ -88,7 +88,7 @@ pub struct Staged {
 
 type CachedObject = (Tag, Arc<dyn ReadAt>);
 
-/// Which stored object a file without local changes is. Two values are equal only if the file was not stored in between.
+/// Identifies the stored object that an unchanged file equals. Two values differ if the file was stored in between.
 #[derive(PartialEq, Eq)]
 pub(super) struct Stored {
     pub tag: Tag,
@@ -379,7 +379,8 @@ impl Held<'_> {
         self.staged.content().is_gone = false;
     }
 
-    /// Gives the file the path `to`. If the store has copied the object with the first tag there, the copy has the second.
+    /// Records that the file has moved to `to`. If the store copied an object there, `copied` has the tags of the
+    /// original and of the copy.
     pub(super) fn moved(&self, to: &RelativePath, copied: Option<&(Tag, Tag)>) {
         let mut content = self.staged.content();
         content.path = to.clone();

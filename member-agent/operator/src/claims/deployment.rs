@@ -49,7 +49,7 @@ impl Rights {
 
 pub(super) struct Exporter<'a> {
     pub namespace: &'a str,
-    /// The name of the Dataset, or one that stands for a sync.
+    /// The name of the exporter's Dataset, or an id derived from its sync.
     pub id: &'a str,
     /// The reference to the object that owns the Deployment.
     pub owner: Value,

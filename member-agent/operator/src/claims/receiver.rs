@@ -36,7 +36,7 @@ pub enum State {
     Refused(String),
 }
 
-/// The name that stands for a sync in its exporter's labels, and in the path that the exporter announces.
+/// The id of a sync's exporter, which is used in its labels and in the path that it announces.
 fn id(operation: &str) -> String {
     format!("sync-{}", short_hash(operation, 16))
 }

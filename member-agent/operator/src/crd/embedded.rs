@@ -21,7 +21,7 @@ const KUBERNETES_SCHEMAS: &str = include_str!("embedded.json");
 /// The prefix of type names in schema titles.
 const PREFIX: &str = "io.k8s.";
 const VOLUME: &str = "io.k8s.api.core.v1.Volume";
-/// Exists in Kubernetes' Go types, but its schemas inline the fields into Volume.
+/// A type that exists in Kubernetes' Go code but not in its schemas, which inline its fields into Volume.
 const VOLUME_SOURCE: &str = "io.k8s.api.core.v1.VolumeSource";
 const AMOUNT: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";

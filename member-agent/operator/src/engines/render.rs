@@ -16,7 +16,7 @@ pub(super) const ROLE: &str = "fluvial.io/role";
 /// The annotation that changes whenever a pod must be replaced.
 pub(super) const REVISION: &str = "fluvial.io/revision";
 const GRACE_SECONDS: u32 = 10;
-/// The requests of a container that has neither a request nor a limit for the resource.
+/// The default resource requests, for a container that states neither a request nor a limit for the resource.
 const REQUESTS: [(&str, &str); 2] = [("cpu", "25m"), ("memory", "128Mi")];
 /// The most CPUs and memory that a runtime may request for a pod with a system priority class. The kubelet evicts other
 /// pods to make room for such a pod.

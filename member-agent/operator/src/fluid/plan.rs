@@ -168,7 +168,7 @@ pub fn plan(inventory: &Inventory) -> Vec<Step<'_>> {
 
 struct Planner<'a> {
     inventory: &'a Inventory,
-    /// By kind, namespace and name.
+    /// The inventory's objects, indexed by kind, namespace and name.
     named: BTreeMap<(&'static str, String, String), &'a DynamicObject>,
 }
 

@@ -39,7 +39,8 @@ struct Wait {
     /// The value of [`admission::progress`], and when it last changed.
     progress: (u64, Instant),
     joined: Joined,
-    /// All its datasets were cached once, and are now loaded together to prove that they still are.
+    /// Whether each of the Workload's datasets has been loaded once, and all are now loaded again to check that none
+    /// has been evicted meanwhile.
     is_confirming: bool,
     written: Option<Instant>,
     /// After an error, the Workload is not reconciled again before this time.
@@ -181,8 +182,8 @@ impl Controller {
 
     async fn reconcile(&mut self, waiting: &Waiting, wait: &mut Wait) -> Result<(), Error> {
         let mut findings = self.findings(waiting, wait).await;
-        // One dataset's load may have evicted another of the Workload, which the reports show only later. So all are
-        // loaded once more, together: that costs little if they are still there.
+        // Loading one of the Workload's datasets may have evicted another, which the cache reports show only later. So
+        // load them all once more, together. That costs little if they are still cached.
         let has_loaded = !wait.joined.is_empty() && findings.iter().all(|(_, it)| matches!(it, Finding::Done(_)));
         if has_loaded && findings.len() > 1 && !wait.is_confirming {
             wait.is_confirming = true;

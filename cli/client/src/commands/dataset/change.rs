@@ -177,9 +177,9 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
     new.metadata.labels.clone_from(&old.metadata.labels);
     new.metadata.annotations.clone_from(&old.metadata.annotations);
     new.metadata.annotations.remove(LAST_APPLIED);
-    // Whoever renames the dataset becomes its creator, but not its owner.
+    // Record the old owner explicitly. Otherwise the user who renames the dataset would own it, as its new creator.
     new.metadata.annotations.extend(old.metadata.owner().map(|owner| (OWNER.to_owned(), owner.to_owned())));
-    // The request for digests has been handled, and the new dataset does not know that.
+    // The old dataset has handled this request for digests already, but the new one would take it for a fresh request.
     new.metadata.annotations.remove(annotations::DIGESTS_REQUESTED);
     let old_secret = options_secret(namespace, &name, BTreeMap::new());
     let values = old_secret.stored(client).await?;

@@ -20,7 +20,7 @@ use crate::objects;
 use crate::output::{self, Form};
 use crate::wait::{self, Check};
 
-/// Versions that are looked into at once.
+/// How many versions are searched for the path at a time.
 const PARALLEL_LOOKUPS: usize = 8;
 
 #[derive(Debug, Args)]
@@ -136,7 +136,8 @@ impl FileHistory<'_> {
             wait::until(arguments.timeout, async |_| match client::write(client, Method::DELETE, &url, None).await {
                 Ok(answer) => Ok(Check::Done(answer)),
                 Err(failure) if failure.code() == Some(503) => Ok(Check::Waiting(failure.to_string())),
-                // An erasure that was accepted but not answered would find no version when repeated, so it is not repeated.
+                // Do not retry other failures. The hub may have accepted the erasure without answering, and a second
+                // request would then find nothing to erase.
                 Err(failure) => bail!("{failure}"),
             });
         let answer =
@@ -180,7 +181,7 @@ impl FileHistory<'_> {
     }
 }
 
-/// Whether a copy still has the erased bytes, or a description with their name.
+/// Whether a copy still holds the erased file's contents, or a stored description that names the file.
 fn is_pending(home: &Home) -> bool {
     home.keeping.needs_cleanup
         || home.claim.description.as_ref().is_some_and(|it| it.series > 0 && it.written.is_none())

@@ -31,7 +31,7 @@ pub(crate) struct Request<'a> {
     pub dry_run: bool,
 }
 
-/// The datasets that have a place, and the place's real path if it is on this machine.
+/// The datasets that contain the requested path or URI, and its real path if it is on this machine.
 struct Located<'a> {
     holders: Vec<Holder<'a>>,
     local: Option<PathBuf>,
@@ -39,7 +39,8 @@ struct Located<'a> {
 
 fn locate<'a>(datasets: &'a [Dataset], place: &str, elsewhere: &[&str]) -> Result<Located<'a>> {
     let whole = location::parse(place);
-    // A location follows links, and cannot have every name. Such a path is found from a folder above it.
+    // Parsing a location resolves symbolic links and rejects some names. For a link or such a name, look up the nearest
+    // folder above it instead, and append the rest of the path.
     let path = Path::new(place);
     let needs_folder = !place.contains("://") && (path.is_symlink() || whole.is_err());
     let parsed = |folder: &Path| Some((location::parse(folder.to_str()?).ok()?, path.strip_prefix(folder).ok()?));
@@ -72,7 +73,7 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     );
     for Holder { dataset, path, is_copy } in &holders {
         let history = FileHistory { client, namespace, name: dataset, file: path, output: Form::Table };
-        // The next sync would undo a change to a copy.
+        // Never restore into a copy, because the next sync would undo the change.
         let own = local.as_deref().filter(|_| !is_copy);
         let request = Request { place: &place, ..request };
         if let Some(version) = choose(&history, &request, own).await? {
@@ -82,7 +83,8 @@ pub(crate) async fn run(client: &Client, namespace: &str, request: Request<'_>) 
     bail!("no version has {place}: it may be excluded, or was never there during a sync")
 }
 
-/// The version to restore. `None` if no version has the path. `own` is the path in a source on this machine.
+/// Chooses the version to restore, or returns `None` if no version has the path. `own` is the file's local path, if it
+/// lies in a source on this machine.
 async fn choose(history: &FileHistory<'_>, request: &Request<'_>, own: Option<&Path>) -> Result<Option<Version>> {
     let FileHistory { client, namespace, name, file, .. } = *history;
     let place = request.place;
@@ -134,7 +136,7 @@ async fn restore(
     let target = match to {
         Some(to) => to.to_owned(),
         None if is_beside => beside(usual, number)?,
-        // A download goes inside a directory that exists.
+        // Name the parent directory: a download into an existing directory keeps its own name there.
         None => own.and_then(Path::parent).unwrap_or(Path::new("")).join("."),
     };
     let is_in_place = own.is_some() && to.is_none() && !is_beside;

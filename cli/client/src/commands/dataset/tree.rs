@@ -269,7 +269,7 @@ pub(super) async fn cat(client: &Client, arguments: Cat) -> Result<()> {
             Ok(None) => return Ok(()),
             Err(error) => {
                 let interrupted = format!("{file}: the response was interrupted, and what was printed may be wrong");
-                // A response that has begun cannot carry an error, but the next one does.
+                // The hub cannot report an error once its response has begun. Repeat the request to learn the cause.
                 open(client, &url).await.context(interrupted.clone())?;
                 return Err(error).context(format!("{interrupted}; run the command again, which tries another copy"));
             }

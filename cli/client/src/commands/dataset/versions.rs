@@ -175,7 +175,7 @@ impl History<'_> {
         query.extend(options);
         let mut info = self.change(Method::PUT, "tags", &query).await?;
         let deadline = Instant::now() + timeout;
-        // After a timeout, `info` says what is missing.
+        // A timeout is ignored here, because `info` then still says what is missing.
         if info.pending {
             _ = wait::until(timeout, async |_| {
                 info = self.versions(Some(tag)).await?.pop().context(UNREADABLE_RESPONSE)?;

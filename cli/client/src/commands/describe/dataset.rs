@@ -12,7 +12,7 @@ use crate::commands::copy_state::{in_words, when};
 use crate::commands::{front_page, outcome};
 use crate::output::{self, Line, Tone};
 
-/// `flag` is what a command needs to find the dataset's namespace.
+/// Summarises a dataset. `flag` is the namespace option to append to suggested commands, and may be empty.
 pub(super) fn summary(dataset: &Dataset, about: Option<&About>, flag: &str) -> Vec<Line> {
     let unknown = DatasetStatus::default();
     let status = dataset.status.as_ref().unwrap_or(&unknown);
@@ -116,7 +116,7 @@ fn next_steps(dataset: &Dataset, status: &DatasetStatus, flag: &str) -> Vec<Line
     lines
 }
 
-/// What needs attention, each thing once.
+/// The messages of the dataset's problems, without duplicates.
 fn problems(dataset: &Dataset, status: &DatasetStatus) -> Vec<String> {
     let is_problem = |condition: &&Condition| match condition.kind.as_str() {
         SOURCE_IS_MIRROR | "Stalled" | "AwaitingFiles" => condition.status == ConditionStatus::True,

@@ -36,7 +36,7 @@ pub(super) async fn find(client: &Client, namespace: &str, word: &str) -> Result
             "only the current version is described: use `fluvial describe {name}`, or `fluvial dataset versions {word}`"
         );
     }
-    // A rule or a Storage often has the name of its dataset, whose summary mentions them.
+    // Try datasets first. A rule or a Storage often has the same name as its dataset, whose summary mentions them too.
     let likeliest: [&KindInfo; 5] = [&Dataset::INFO, &Storage::INFO, &Cluster::INFO, &CopyRule::INFO, &Placement::INFO];
     for info in likeliest.into_iter().chain(OPERATIONS).filter(|info| info.name_rule.problem(word).is_none()) {
         let path = client::with_query(&objects::path(info, namespace, Some(word)), [client::VISIBLE]);

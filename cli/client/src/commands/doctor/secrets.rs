@@ -24,6 +24,6 @@ pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
         advice: "apply it again with its data, or delete it".to_owned(),
     };
     let labelled = list["items"].as_array().into_iter().flatten().map(|secret| &secret["metadata"]);
-    // A sound Secret to which somebody has given the label still has its uid.
+    // Anyone can put the label on a readable Secret, but only an unreadable one is listed without a uid.
     Ok(labelled.filter(|metadata| metadata["uid"].is_null()).map(finding).collect())
 }

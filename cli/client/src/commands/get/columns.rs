@@ -81,7 +81,7 @@ fn dataset(dataset: &Dataset) -> Row {
     };
     let known = |number: u64| if status.root.is_some() || number > 0 { json!(number) } else { json!("-") };
     let wanted = redundancy.wanted.map(|wanted| format!("/{wanted}")).unwrap_or_default();
-    // A rule does not count a copy in a Storage that is no longer granted.
+    // Count copies as a CopyRule does: without those in Storages that the namespace may no longer use.
     let is_ungranted = |home: &&Home| status.has_current(home) && status.outside.iter().any(|it| it.uri == home.uri);
     let ungranted = if redundancy.wanted.is_some() { status.homes.iter().filter(is_ungranted).count() } else { 0 };
     let copies = (redundancy.copies as usize).saturating_sub(ungranted);

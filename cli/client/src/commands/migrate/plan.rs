@@ -22,12 +22,12 @@ use crate::{client, objects};
 /// How many added files a plan names. It names all that are changed or removed.
 pub(super) const NAMED_ADDITIONS: u64 = 10;
 
-/// Where the parts of a dry run and the reports of its files are.
+/// Where to find a dry run's results: the operation for each of its targets, and its reports of files.
 #[derive(Clone, Copy)]
 pub(super) enum Origin<'a> {
     /// The dry run is a DataMigrate in this namespace.
     Stored(&'a str),
-    /// The dry run has stored nothing.
+    /// The hub stored no objects for the dry run, and sent all results in this answer.
     Answer(&'a LocationAnswer),
 }
 
@@ -183,7 +183,7 @@ fn intent(plan: &MigratePlan, changes: Option<Changes>, report: Option<&Summary>
     Line::plain(format!("Would {steps} {preposition} {target}{size}."))
 }
 
-/// What the hub says about a plan, after the first clause of its message, which every plan has.
+/// The hub's notes and warnings about a plan. The first clause of its message is left out, since every plan has it.
 fn remarks(status: &DataMigrateStatus) -> Vec<Line> {
     let mut message = status.operation.message.as_str();
     let mut refusal = None;
@@ -210,13 +210,13 @@ pub(super) fn tables(status: &DataMigrateStatus) -> Vec<Line> {
             (None, Some(metadata)) => format!("{path}: register {metadata} in place of {from}"),
             (None, None) => format!("{path} can be relocated from {from}"),
         };
-        // A catalog takes the metadata file only as a URI, and unbroken.
+        // The user copies this URI into the table's catalog, so it must be neither shortened nor wrapped.
         Line::exact(Line::fact("Table", &text).text)
     };
     status.tables.iter().map(describe).collect()
 }
 
-/// Whether the user has asked for the costs, has set a price that applies, or would pay one that nobody has set.
+/// Whether to show a plan's costs: with `-v`, if a configured price applies, or unless the plan is known to be free.
 fn shows_costs(plan: &MigratePlan) -> bool {
     let has_price = plan.legs.iter().any(|leg| leg.link.is_some()) || plan.requests.iter().any(|it| it.cost.is_some());
     output::is_verbose() || has_price || plan.cost != Some(0.0)

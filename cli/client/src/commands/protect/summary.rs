@@ -10,7 +10,7 @@ use crate::commands::outcome;
 use crate::objects;
 use crate::output::{self, Line, Tone};
 
-/// How many causes of entries that the dataset cannot hold are shown.
+/// The maximum number of causes to show for entries that were left out of the dataset.
 const CAUSES: usize = 3;
 
 /// How many copies the rule keeps and, for a single dataset, where.
@@ -87,7 +87,7 @@ fn of_one(rule: &CopyRule, dataset: &Dataset, flag: &str) -> Vec<Line> {
 fn copy(home: &Home) -> Line {
     match home.account.as_ref().filter(|account| !account.counts.is_equal()) {
         None => Line::plain(format!("  {}", home.uri)),
-        // A rule makes no pass while its copy has the version, so the account may be old.
+        // A rule does not sync a copy that has the current version, so the last comparison may be old. Say when it was.
         Some(account) => {
             let verdict = account.counts.qualify(&format!("matched its source {}", when(account.time)));
             Line::new(Tone::Warning, format!("  {} {verdict}", home.uri))

@@ -9,7 +9,7 @@ use crate::commands::copy_state::{BEHIND, in_words, when};
 use crate::commands::risks::{LastSuccess, MAX_ROWS};
 use crate::output::{self, places};
 
-/// The sections about the data and about work, which show no problem by having rows.
+/// The sections about the data. Rows in these sections, and in those of [`WORK`], are normal and signal no problem.
 const DATA: [&str; 2] = ["copies", "datasets"];
 const WORK: [&str; 2] = ["running", "syncs"];
 const FLEET: [&str; 3] = ["hubs", "clusters", "storages"];
@@ -88,9 +88,10 @@ fn fleet(hubs: &[Value], clusters: &[Value]) -> Option<String> {
     Some(format!("The fleet is ready: {}{clusters}.", hubs.unwrap_or_default()))
 }
 
-/// A row of the section `copies` in a person's words.
+/// Rewords a row of the section `copies` for people.
 fn copy(row: &Value) -> Value {
-    // A pass that stops at the changes makes no version, so the copy still has the current one.
+    // A sync that finds changes but stops before copying them makes no new version. The copy then still has the current
+    // version, although it is out of date.
     let is_outdated = row["is_equal"] == 0 && row["has_failed_since"] == 1;
     let is_source = row["source"] == row["uri"];
     let state = if is_source && row["state"] == "Ready" {

@@ -78,7 +78,7 @@ impl Requested {
     fn result(&self, what: &str, status: CacheLocationStatus, repair: bool) -> Result<Option<CacheVerification>> {
         let phases = || status.versions.iter().map(|version| &version.phase).chain([&status.phase]);
         let is_in = |phase: CachePhase| phases().any(|it| it == phase.as_str());
-        // A later request is as good as this one. The tokens are times.
+        // The result of a later request will do too. Request tokens are timestamps, so they can be compared.
         let is_recent =
             |found: &&CacheVerification| found.request == self.token || is_later(&found.request, &self.token);
         match status.verification.as_deref().filter(is_recent) {

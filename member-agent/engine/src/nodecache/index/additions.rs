@@ -2,7 +2,7 @@
 
 use rusqlite::Connection;
 
-/// `checked` is 0 for the objects that an earlier release has cached.
+/// The added columns. `checked` defaults to 0, which marks the objects that an earlier release has cached.
 const COLUMNS: &str = "BEGIN;
 ALTER TABLE objects ADD COLUMN tag TEXT;
 ALTER TABLE objects ADD COLUMN checked INTEGER NOT NULL DEFAULT 0;

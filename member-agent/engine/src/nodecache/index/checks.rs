@@ -52,7 +52,8 @@ impl Index {
         self.connection.execute(sql, params![id, now]).map(drop).map_err(failed("record a check"))
     }
 
-    /// Returns the objects that an earlier release has cached, once.
+    /// Returns the objects that an earlier release cached, and records them as seen, so that each is returned only
+    /// once.
     pub(in super::super) fn take_unmarked(&self) -> Result<Vec<Object>, EngineError> {
         self.rows("list objects", "UPDATE objects SET checked = 1 WHERE checked = 0 RETURNING id, tier, bytes")
     }
@@ -81,7 +82,7 @@ impl Index {
         Ok(last.map(|last| (last, page.into_iter().filter_map(|(object, is_due)| is_due.then_some(object)).collect())))
     }
 
-    /// For each dataset that uses an object, one of its files that does.
+    /// Lists the datasets that use an object, each with one of the paths at which it does.
     pub(in super::super) fn uses(&self, id: &str) -> Result<Vec<Use>, EngineError> {
         let sql = "SELECT uid, name, min(path) FROM uses JOIN datasets USING (uid) WHERE object = ?1 GROUP BY uid";
         let of_row = |row: &rusqlite::Row<'_>| {
@@ -93,7 +94,7 @@ impl Index {
         read().map_err(failed("look up files"))
     }
 
-    /// The tag of an object at a source that has the same contents, if one is known.
+    /// The tag (such as an ETag) of a source file that has the same contents as this cached object, if one is known.
     pub(in super::super) fn tag_of(&self, id: &str) -> Result<Option<String>, EngineError> {
         let sql = "SELECT tag FROM objects WHERE id = ?1";
         let read = || self.connection.prepare_cached(sql)?.query_row([id], |row| row.get(0)).optional();

@@ -21,7 +21,7 @@ pub(super) struct Base {
     pub valid_bytes: u64,
 }
 
-/// A chunk that is not staged has the bytes of the base object, and zeros beyond them.
+/// Tracks which chunks of a file are staged. Any other chunk has the base object's bytes, or zeros beyond its end.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Chunks {
     /// `None` for a file that has never been stored.
@@ -41,7 +41,7 @@ impl Chunks {
         self.clean.contains(&chunk) || self.written.contains(&chunk)
     }
 
-    /// The tag and the bytes that must be fetched from the base object to know a chunk, if any.
+    /// The base object's tag and the range to fetch from it for a chunk, or `None` if the chunk needs no fetch.
     pub fn missing(&self, chunk: u64) -> Option<(Tag, Range<u64>)> {
         let Base { tag, valid_bytes } = self.base.as_ref()?;
         let start = chunk * CHUNK_BYTES;

@@ -81,7 +81,7 @@ impl Upload<'_> {
         Ok(uploader.run(CONCURRENT_PARTS, |start, length| self.gather(store, start..start + length)).await?.tag)
     }
 
-    /// Assembles a range from staged chunks and the base object. The range begins with a chunk.
+    /// Assembles a range from staged chunks and the base object. The range must start at a chunk boundary.
     async fn gather(&self, store: &Objects, range: Range<u64>) -> Result<Bytes, TransferError> {
         let failed = |error| self.local_error(store, error);
         let length = u32::try_from(range.end - range.start).map_err(|_| failed(errno(nix::libc::EFBIG)))?;
