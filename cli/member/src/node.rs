@@ -339,7 +339,7 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             let claims = Some(Claims { folder, given: give.into_iter().collect(), is_writable: writable });
             // An exporter only serves its claims to other agents, so it needs no cache.
             let exporter = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };
-            serve(AgentConfig { data_dir, listen, advertise, ..gives }).await
+            serve(AgentConfig { data_dir, listen, advertise, ..exporter }).await
         }
         Command::Shows { folder } => match mounted_at(&folder)? {
             Some(line) if line.fs_type == FS_TYPE => Ok(()),

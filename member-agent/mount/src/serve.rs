@@ -373,7 +373,6 @@ impl Connection {
                 Some(_) = requests.join_next() => {}
                 () = slot.expire_failure() => {}
                 changed = versions.changed() => {
-                    // A read that failed in the old version says nothing about the new one.
                     slot.forget_failure_if(|_, _| true);
                     let current = versions.borrow_and_update().last().copied();
                     if let (Ok(()), Some(version)) = (changed, current) {
@@ -407,7 +406,6 @@ impl Connection {
                             slot.state.send_modify(|state| (state.serving, state.ended) = (false, Some(problem)));
                         }
                         FromMount::Close { handle } => drop(self.files().remove(&handle)),
-                        // Requests may wait for a source, so each runs in its own task.
                         request => {
                             let connection = self.clone();
                             requests.spawn(async move { connection.request(request).await });

@@ -32,7 +32,7 @@ use crate::context::{
     CONCURRENCY, Context, DatasetReference, LastRegistration, RECHECK, REREGISTER_INTERVAL, RETRY, SETTLING,
     apply_params, check_again, claimed_by, now, read, waits,
 };
-use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGED_BY, Surroundings, is_from_hub};
+use crate::dataset::{self, Binding, FROM_HUB, Inputs, MANAGED_BY, Obstacle, Surroundings, is_from_hub};
 use crate::engine_choice::{Choice, show_as_profile_would};
 use crate::error::Error;
 use crate::informer::{ChangeStream, reference};
@@ -191,22 +191,9 @@ impl Context {
         if (runtime.is_some() || is_from_hub(&dataset)) && self.stays_bound(&dataset, &known_as, dataset_state) {
             return exporter.map(|_| Action::requeue(RETRY));
         }
-        // Look for a problem with the exporter's pod only while the dataset is not being served normally.
-        let is_in_trouble =
-            |state: &DatasetState| state.problem.is_some() || state.lacks_exporter || state.cache.is_none();
-        let checks_exporter =
-            claims::needs_exporter(&dataset) && dataset_state.map_or(runtime.is_some(), is_in_trouble);
-        let surroundings = Surroundings {
-            exporter: match &exporter {
-                Ok(Some(obstacle)) => Some(obstacle.clone()),
-                _ if checks_exporter => self.exporter_obstacle(&dataset, self.is_cut_off(dataset_state)).await?,
-                _ => None,
-            },
-            has_read_only_claim: self.has_read_only_claim(&dataset),
-            is_name_placed: dataset_states
-                .get(&(meta.namespace.clone(), meta.name.clone()))
-                .is_some_and(DatasetState::is_placed_by_hub),
-        };
+        let obstacle = exporter.as_ref().ok().cloned().flatten();
+        let surroundings =
+            self.surroundings(&dataset, dataset_state, &dataset_states, runtime.is_some(), obstacle).await?;
         let (referrers, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
         let served = referrers.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
         let referencing_datasets: Vec<String> = served.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
@@ -238,6 +225,32 @@ impl Context {
         }
         exporter?;
         Ok(Action::requeue(again))
+    }
+
+    /// Gathers what the cluster's other objects say about a Dataset. `obstacle` is why its exporter must not run, if
+    /// that is known already.
+    async fn surroundings(
+        &self,
+        dataset: &Dataset,
+        dataset_state: Option<&DatasetState>,
+        dataset_states: &BTreeMap<NamespacedName, DatasetState>,
+        has_runtime: bool,
+        obstacle: Option<Obstacle>,
+    ) -> Result<Surroundings, Error> {
+        // Look for a problem with the exporter's pod only while the dataset is not being served normally.
+        let is_in_trouble = dataset_state
+            .map_or(has_runtime, |state| state.problem.is_some() || state.lacks_exporter || state.cache.is_none());
+        let exporter = if obstacle.is_none() && claims::needs_exporter(dataset) && is_in_trouble {
+            self.exporter_obstacle(dataset, self.is_cut_off(dataset_state)).await?
+        } else {
+            obstacle
+        };
+        let name = (dataset.metadata.namespace.clone(), dataset.metadata.name.clone());
+        Ok(Surroundings {
+            exporter,
+            has_read_only_claim: self.has_read_only_claim(dataset),
+            is_name_placed: dataset_states.get(&name).is_some_and(DatasetState::is_placed_by_hub),
+        })
     }
 
     /// Turns a Dataset that was created for a Placement into one of the cluster's own.
