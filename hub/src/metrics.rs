@@ -3,12 +3,13 @@
 //! Invariant: nothing that a caller sends becomes a label.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::response::Response;
 use fluvial_model::fleet::metrics::families::{REQUEST_DURATION, REQUESTS};
 use fluvial_model::fleet::metrics::{Histogram, Scrape};
+use fluvial_model::poison::Locked as _;
 
 /// The request counts and durations of one hub. Clones share the same counters.
 #[derive(Debug, Clone, Default)]
@@ -29,13 +30,13 @@ impl RequestMetrics {
         } else {
             ("rest", response.status().as_u16())
         };
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.locked();
         *counts.by_code.entry((protocol, code)).or_default() += 1;
         counts.durations.entry(protocol).or_default().observe(took.as_secs_f64());
     }
 
     pub(crate) fn write(&self, scrape: &mut Scrape) {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let counts = self.0.locked().clone();
         for ((protocol, code), count) in counts.by_code {
             scrape.sample(&REQUESTS, &[protocol, &code.to_string()], count);
         }

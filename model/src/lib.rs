@@ -34,7 +34,7 @@ pub mod tenancy;
 
 pub use fluvial_base::{
     account, archive, audit, backends, backoff, causes, claim, contents, copy_options, file_report, health,
-    incarnation, manifest, memory, modes, old_messages, own_names, owner, place, proxy, reason, source_filter,
+    incarnation, manifest, memory, modes, old_messages, own_names, owner, place, poison, proxy, reason, source_filter,
     storage_check, store, text, transfer,
 };
 use fluvial_kinds::substitution;

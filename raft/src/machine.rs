@@ -9,9 +9,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
 use fluvial_proto::v1;
@@ -415,7 +416,7 @@ pub struct StateMachine {
 
 pub fn lock(catalog: &Mutex<Catalog>) -> MutexGuard<'_, Catalog> {
     // Poisoning is harmless: a panic leaves at worst an open transaction, which SQLite rolls back.
-    catalog.lock().unwrap_or_else(PoisonError::into_inner)
+    catalog.locked()
 }
 
 impl StateMachine {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
 use fluvial_macros::dyn_async;
@@ -87,7 +88,7 @@ struct Tasks(Mutex<Vec<JoinHandle<()>>>);
 
 impl Drop for Tasks {
     fn drop(&mut self) {
-        for task in self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        for task in self.0.locked().drain(..) {
             task.abort();
         }
     }
@@ -317,7 +318,7 @@ impl RaftStore {
     /// Stops the node. All acknowledged writes are already on disk.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         async move {
-            let tasks = std::mem::take(&mut *self.tasks.0.lock().unwrap_or_else(PoisonError::into_inner));
+            let tasks = std::mem::take(&mut *self.tasks.0.locked());
             for task in &tasks {
                 task.abort();
             }
@@ -330,7 +331,7 @@ impl RaftStore {
                 Ok(Err(error)) => tracing::error!(%error, "the node's core panicked"),
                 Err(_) => tracing::warn!("the node's core did not stop in time"),
             }
-            let files = self.inner.files.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let files = self.inner.files.locked().take();
             if let Some(files) = files
                 && let Err(error) = blocking(move || files.close()).await
             {

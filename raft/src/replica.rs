@@ -9,10 +9,11 @@
 //! Deliberately absent: syncing each commit. Changes lost in a power failure are fetched again.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_base::audit;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{Event, KeyValue, Revision};
 use fluvial_base::table::Projection;
 use rusqlite::{Connection, OptionalExtension as _};
@@ -305,7 +306,7 @@ impl Replica {
 
     fn lock(&self) -> MutexGuard<'_, Option<Open>> {
         // Poisoning is harmless: a panic leaves at worst an open transaction, which SQLite rolls back.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.locked()
     }
 }
 

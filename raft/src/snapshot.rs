@@ -9,8 +9,9 @@ use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_checksums::Checksum;
 use openraft::storage::RaftSnapshotBuilder;
 use rusqlite::backup::{Backup, StepResult};
@@ -217,7 +218,7 @@ impl Snapshots {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<RetainedSnapshot>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.locked()
     }
 
     /// A temporary file for an incoming snapshot, deleted on drop.
@@ -339,7 +340,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let source = self.source.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let source = self.source.locked().take();
         let source =
             source.ok_or_else(|| io::Error::other("the snapshot was already built"))?.map_err(io::Error::other)?;
         let snapshots = Arc::clone(&self.snapshots);

@@ -11,10 +11,11 @@ mod volume;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard, TryLockError};
 use std::time::{Duration, Instant};
 
 use fluvial_base::health::Room;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 
 pub(crate) use self::volume::Volume;
 pub use self::volume::free_bytes;
@@ -117,7 +118,7 @@ impl Space {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.locked()
     }
 
     pub(crate) fn volume(&self) -> Option<Volume> {
@@ -137,7 +138,7 @@ impl Space {
     /// one is neither free nor counted as reserved, and a measurement would refuse every team's writes.
     pub(crate) fn pause_measuring(&self) -> RwLockWriteGuard<'_, ()> {
         self.volume();
-        self.0.measuring.write().unwrap_or_else(PoisonError::into_inner)
+        self.0.measuring.write().ignore_poison()
     }
 
     /// The room on this hub's disk, if its file system reports it.

@@ -8,10 +8,11 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use fluvial_proto::v1;
 use fluvial_proto::v1::peer_service_client::PeerServiceClient;
@@ -112,7 +113,7 @@ impl Peers {
     }
 
     fn channels(&self) -> std::sync::MutexGuard<'_, HashMap<u64, (String, Channel)>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.channels.locked()
     }
 
     /// A client for node `id`.
@@ -141,7 +142,7 @@ impl Peers {
              federation must run versions with the same protocol",
             self.self_id
         );
-        let mut received = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut received = self.last_warning.locked();
         if received.is_none_or(|received| received.elapsed() > WARN_INTERVAL) {
             *received = Some(std::time::Instant::now());
             tracing::error!("{message}");
@@ -152,7 +153,7 @@ impl Peers {
     /// Logs once when a peer stops answering, and once when it answers again. The consensus library would log every
     /// attempt.
     fn log_contact(&self, id: u64, outcome: Result<(), &dyn std::fmt::Display>) {
-        let mut silent = self.silent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut silent = self.silent.locked();
         match outcome {
             Ok(()) => {
                 if let Some(silence) = silent.remove(&id).filter(|silence| silence.is_logged) {

@@ -8,8 +8,9 @@
 //! mark before the last, so it need not look through the events of others between the two.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{Event, Revision};
 use tokio::sync::Notify;
 
@@ -48,7 +49,7 @@ pub struct Subscription {
 
 impl Subscription {
     fn lock(&self) -> MutexGuard<'_, Marks> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.marks.locked()
     }
 
     pub fn marks(&self) -> Marks {
@@ -86,7 +87,7 @@ pub struct Watchers {
 
 impl Watchers {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.locked()
     }
 
     /// Registers a watcher. It starts as marked for `published`, since earlier commits could not mark it.

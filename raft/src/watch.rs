@@ -11,8 +11,9 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_base::store::{Event, Revision};
 use fluvial_macros::dyn_async;
 use rusqlite::Connection;
@@ -113,11 +114,11 @@ impl Shared {
     }
 
     fn readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.locked()
     }
 
     fn publishing(&self) -> MutexGuard<'_, ()> {
-        self.publishing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.publishing.locked()
     }
 
     pub fn path(&self) -> PathBuf {
@@ -145,7 +146,7 @@ impl Shared {
         let publishing = self.publishing();
         let concerned = self.watchers.mark(&events);
         if !events.is_empty() {
-            self.ring.write().unwrap_or_else(PoisonError::into_inner).push(events);
+            self.ring.write().ignore_poison().push(events);
         }
         self.revision.send_if_modified(|current| std::mem::replace(current, revision) != revision);
         drop(publishing);
@@ -160,7 +161,7 @@ impl Shared {
             *readers = Readers { path: path.to_owned(), generation, idle: Vec::new() };
             self.generation.store(generation, Ordering::Release);
         }
-        *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Ring { floor: revision, ..Ring::default() };
+        *self.ring.write().ignore_poison() = Ring { floor: revision, ..Ring::default() };
         let publishing = self.publishing();
         let concerned = self.watchers.mark_all(revision);
         self.revision.send_replace(revision);
@@ -225,7 +226,7 @@ impl Shared {
     /// Reads a batch of the events after `after` and up to `last` from the ring, with the revision up to which the batch is complete.
     /// Returns `None` if the ring no longer holds those events.
     fn recent(&self, after: Revision, last: Revision, prefix: &str) -> Option<(Vec<Arc<Event>>, Revision)> {
-        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
+        let ring = self.ring.read().ignore_poison();
         if after < ring.floor {
             return None;
         }

@@ -7,9 +7,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -127,7 +128,7 @@ struct Wire(Mutex<Option<Instant>>);
 impl Wire {
     /// Reserves the time to send `bytes`, and returns when the last of them leaves.
     fn book(&self, now: Instant, bytes: usize, shape: Shape) -> Instant {
-        let mut booked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut booked = self.0.locked();
         let start = booked.map_or(now, |until| until.max(now));
         *booked.insert(start + Duration::from_secs_f64(bytes as f64 / shape.bytes_per_second as f64))
     }

@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -21,6 +21,7 @@ use fluvial_hub::data_dir::DataDirectory;
 use fluvial_member_agent::network::connect::connect;
 use fluvial_member_agent::uplink::backoff;
 use fluvial_model::fleet::liveness::HEARTBEAT;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
@@ -140,7 +141,7 @@ impl MemberStats {
     }
 
     fn seen(&self) -> std::sync::MutexGuard<'_, Vec<u64>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.locked()
     }
 }
 

@@ -8,10 +8,11 @@ mod bucket;
 mod calls;
 mod list;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_model::poison::Locked as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -45,7 +46,7 @@ pub enum Verdict {
 const HOLD: Duration = Duration::from_millis(25);
 
 fn lock(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
-    store.lock().unwrap_or_else(PoisonError::into_inner)
+    store.locked()
 }
 
 impl MemoryS3 {

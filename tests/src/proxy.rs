@@ -7,8 +7,10 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use fluvial_model::poison::Locked as _;
 
 /// Maximum size of an HTTP header block.
 const MAX_HEAD: usize = 64 << 10;
@@ -96,7 +98,7 @@ impl Proxy {
 
     /// Sets or clears the fault, and resets the hit count.
     pub fn set(&self, plan: Option<Plan>) {
-        *self.shared.plan.lock().unwrap_or_else(PoisonError::into_inner) = plan;
+        *self.shared.plan.locked() = plan;
         self.shared.hits.store(0, Ordering::Relaxed);
     }
 
@@ -188,7 +190,7 @@ fn pass(shared: &Shared, mut client: TcpStream, server: SocketAddr) -> io::Resul
     if line.starts_with("PUT ") {
         shared.uploaded.fetch_add(header_number(&request, "content-length:"), Ordering::Relaxed);
     }
-    let plan = *shared.plan.lock().unwrap_or_else(PoisonError::into_inner);
+    let plan = *shared.plan.locked();
     let fault = plan.filter(|plan| read && shared.reads.fetch_add(1, Ordering::Relaxed).is_multiple_of(plan.every));
     let fault = fault.map(|plan| plan.fault);
     if fault.is_some() {

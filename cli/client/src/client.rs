@@ -9,12 +9,13 @@ mod known_hubs;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use fluvial_base::backoff::Backoff;
 use fluvial_base::limits::MAX_BODY;
+use fluvial_base::poison::Locked as _;
 use http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use kube::Client;
@@ -341,7 +342,7 @@ pub(crate) fn print_warnings(headers: &HeaderMap) {
 /// Prints each warning once, even if a command connects or sends an object several times, as in a dry run before the write.
 fn warn_once(text: &str) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned()) {
+    if PRINTED.locked().insert(text.to_owned()) {
         eprintln!("warning: {}", output::plain(text));
     }
 }

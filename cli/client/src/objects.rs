@@ -1,10 +1,11 @@
 //! Objects of the model's kinds, typed, over the hub's API.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use fluvial_base::poison::Locked as _;
 use fluvial_kinds::resource::{KindInfo, Resource, Scope};
 use fluvial_kinds::tolerant::{self, JsonSchema, Unknown};
 use kube::Client;
@@ -52,7 +53,7 @@ pub(crate) fn decode_answer<T: DeserializeOwned + JsonSchema>(answer: &Value) ->
 fn warn_once(subject: &str, unknown: &[Unknown]) {
     static NAMED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     for unknown in unknown {
-        if NAMED.lock().unwrap_or_else(PoisonError::into_inner).insert(unknown.value.clone()) {
+        if NAMED.locked().insert(unknown.value.clone()) {
             eprintln!("warning: {subject}{unknown}: upgrade fluvial");
         }
     }

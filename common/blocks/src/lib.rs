@@ -16,11 +16,12 @@ use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Mutex, RwLock};
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use fluvial_base::manifest::BlockHash;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_runtime::clock;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
@@ -79,10 +80,6 @@ fn room_on_disk(directory: &Path) -> io::Result<u64> {
     Ok(disk.blocks_available().saturating_mul(disk.fragment_size()).saturating_sub(reserve))
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl BlockDatabase {
     /// Opens the database in `directory`, and creates the directory.
     ///
@@ -129,7 +126,7 @@ impl BlockDatabase {
 
     /// Looks for a block in a damaged database that waits for room to be salvaged.
     fn find_unsalvaged(&self, hash: &BlockHash) -> Option<Stored> {
-        let _no_repair = self.repairing.read().unwrap_or_else(PoisonError::into_inner);
+        let _no_repair = self.repairing.read().ignore_poison();
         let damaged = self.directory.join(DAMAGED).exists().then(|| self.connect(DAMAGED, OpenFlags::empty()))?.ok()?;
         table::find(&damaged, hash).ok()?.block
     }
@@ -206,7 +203,7 @@ impl BlockDatabase {
     /// If the disk fails.
     pub fn take_over(&self) -> io::Result<usize> {
         if self.directory.join(DAMAGED).exists() {
-            let _alone = self.repairing.write().unwrap_or_else(PoisonError::into_inner);
+            let _alone = self.repairing.write().ignore_poison();
             self.salvage(DAMAGED)?;
         }
         files::move_all(&self.directory, &|blocks| self.put(blocks, ""))
@@ -227,7 +224,7 @@ impl BlockDatabase {
     fn read<T: Default>(&self, work: impl Fn(&Connection) -> rusqlite::Result<T>) -> io::Result<T> {
         self.repairing_damage(&|| {
             let Some(inode) = self.inode() else { return Ok(T::default()) };
-            let idle = lock(&self.readers).pop().filter(|opened| opened.inode == inode);
+            let idle = self.readers.locked().pop().filter(|opened| opened.inode == inode);
             let opened = match idle {
                 Some(opened) => opened,
                 None => {
@@ -239,7 +236,7 @@ impl BlockDatabase {
                 }
             };
             let result = work(&opened.connection)?;
-            let mut readers = lock(&self.readers);
+            let mut readers = self.readers.locked();
             if readers.len() < MOST_IDLE_READERS {
                 readers.push(opened);
             }
@@ -252,7 +249,7 @@ impl BlockDatabase {
     }
 
     fn try_write<T>(&self, work: &dyn Fn(&mut Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.locked();
         let opened = match writer.take().filter(|opened| Some(opened.inode) == self.inode()) {
             Some(opened) => opened,
             None => {
@@ -269,20 +266,20 @@ impl BlockDatabase {
     /// Runs `work`. If it finds the database damaged, replaces that with what can be salvaged, and runs `work` again.
     fn repairing_damage<T>(&self, work: &dyn Fn() -> rusqlite::Result<T>) -> io::Result<T> {
         let attempt = || {
-            let _no_repair = self.repairing.read().unwrap_or_else(PoisonError::into_inner);
+            let _no_repair = self.repairing.read().ignore_poison();
             (self.inode(), work())
         };
         let (inode, error) = match attempt() {
             (inode, Err(error)) if is_damage(&error) && self.access != Access::Reader => (inode, error),
             (_, result) => return result.map_err(|error| self.failure(&error)),
         };
-        let alone = self.repairing.write().unwrap_or_else(PoisonError::into_inner);
+        let alone = self.repairing.write().ignore_poison();
         // Another thread may have been first.
         if self.inode() == inode {
             tracing::warn!(%error, "{} is damaged and will be rebuilt", self.directory.join(FILE).display());
             self.damage.fetch_add(1, Ordering::Relaxed);
-            lock(&self.readers).clear();
-            *lock(&self.writer) = None;
+            self.readers.locked().clear();
+            *self.writer.locked() = None;
             // An earlier damaged database may still wait for room, and has far more blocks than this one.
             let name = if self.directory.join(DAMAGED).exists() { SALVAGED } else { DAMAGED };
             self.rename(FILE, name)?;

@@ -5,10 +5,11 @@
 //!
 //! Invariants: no work waits for the collector; spans beyond the queue's bound are dropped.
 
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::proxy::{self, Proxies};
 use jiff::Timestamp;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
@@ -71,7 +72,7 @@ impl Trace {
     /// Notes that this command has created the operation.
     pub fn created(self) {
         eprintln!("trace {:032x}", self.0);
-        CREATED.lock().unwrap_or_else(PoisonError::into_inner).push(self);
+        CREATED.locked().push(self);
     }
 }
 
@@ -170,7 +171,7 @@ pub fn start(service: &str) -> Result<(), String> {
 
 /// Ends the command's span in the trace of each operation that it has created, and sends what is queued.
 pub async fn finish(command: &str, start: Timestamp, error: Option<&str>) {
-    let created = std::mem::take(&mut *CREATED.lock().unwrap_or_else(PoisonError::into_inner));
+    let created = std::mem::take(&mut *CREATED.locked());
     for trace in created {
         Span { id: trace.command_span(), parent: None, start, ..trace.span(command) }.end(Timestamp::now(), error);
     }

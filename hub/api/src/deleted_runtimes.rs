@@ -4,9 +4,10 @@
 //! gone.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fluvial_base::poison::Locked as _;
 use tokio::time::Instant;
 
 /// For this long after a runtime was deleted with its Dataset, the first request to delete the runtime still succeeds.
@@ -21,7 +22,7 @@ pub struct DeletedRuntimes(Arc<Mutex<VecDeque<(String, Instant)>>>);
 
 impl DeletedRuntimes {
     pub(super) fn remember(&self, keys: impl IntoIterator<Item = String>) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.locked();
         known.extend(keys.into_iter().map(|key| (key, Instant::now())));
         let excess = known.len().saturating_sub(MAX_REMEMBERED);
         known.drain(..excess);
@@ -29,7 +30,7 @@ impl DeletedRuntimes {
 
     /// Whether the runtime at `key` was recently deleted with its Dataset. The runtime is forgotten afterwards.
     pub(super) fn take(&self, key: &str) -> bool {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.locked();
         let position = known.iter().rposition(|(known, _)| known == key);
         position.and_then(|position| known.remove(position)).is_some_and(|(_, since)| since.elapsed() < LIFETIME)
     }

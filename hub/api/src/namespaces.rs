@@ -6,9 +6,10 @@
 //! Deliberately absent: quota limits (`fluvial_hub_core::quota`).
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use fluvial_base::poison::IgnorePoison as _;
 use fluvial_base::store::{KeyValue, Revision};
 use fluvial_hub_core::objects::follow;
 use fluvial_kinds::grants::Grants;
@@ -69,7 +70,7 @@ pub struct Namespaces {
 
 impl Namespaces {
     fn with_cache<T>(&self, question: impl FnOnce(&NamespaceCache) -> T) -> Option<T> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(question)
+        self.known.read().ignore_poison().as_ref().map(question)
     }
 
     /// The cached mod revision of a namespace that exists and is not terminating.
@@ -96,7 +97,7 @@ impl Namespaces {
                 if let Err(error) = self.follow(&*store).await {
                     tracing::debug!(%error, "namespaces watch failed");
                 }
-                *self.known.write().unwrap_or_else(PoisonError::into_inner) = None;
+                *self.known.write().ignore_poison() = None;
                 tokio::time::sleep(RETRY).await;
             }
         })
@@ -110,13 +111,13 @@ impl Namespaces {
             listed.iter().for_each(|kv| known.apply(&kv.key, false, Some(kv)));
             watches.push(watch);
         }
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = Some(known);
+        *self.known.write().ignore_poison() = Some(known);
         loop {
             let events = select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0?;
             // `select_all` prefers the first watch that is ready, so rotate the list to keep a busy watch from starving
             // the others.
             watches.rotate_left(1);
-            if let Some(known) = self.known.write().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            if let Some(known) = self.known.write().ignore_poison().as_mut() {
                 events.iter().for_each(|event| known.apply(&event.key, event.previous.is_some(), event.value.as_ref()));
             }
         }

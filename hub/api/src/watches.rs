@@ -3,8 +3,9 @@
 //! Invariant: a watch is counted from before its first read until its stream is dropped.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_hub_core::status::ApiError;
 
 /// Maximum watches per user: a client has one per kind (about 20) and namespace (some tens).
@@ -25,7 +26,7 @@ pub struct WatchSlot {
 
 impl Watches {
     fn table(&self) -> MutexGuard<'_, HashMap<String, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Takes a watch slot for `user`.

@@ -6,9 +6,10 @@
 //! wrong data.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_base::poison::Locked as _;
 use tokio::time::Instant;
 
 /// When each cluster was last heard from. Only authenticated clusters are recorded.
@@ -50,7 +51,7 @@ impl Liveness {
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.last_heartbeat.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_heartbeat.locked()
     }
 }
 

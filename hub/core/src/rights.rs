@@ -10,9 +10,10 @@
 //! Deliberately absent: the decisions (`fluvial_kinds::access`) and certificates, which the TLS layer verifies.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use fluvial_base::poison::IgnorePoison as _;
 use fluvial_base::store::Revision;
 use fluvial_certs::{Identity, UserSecret};
 use fluvial_kinds::access::Policy;
@@ -99,7 +100,7 @@ impl AuthorizationCache {
                 &self.0.policy
             }
         }
-        Guard(self.known.read().unwrap_or_else(PoisonError::into_inner))
+        Guard(self.known.read().ignore_poison())
     }
 
     /// Returns a token's identity and expiry.
@@ -108,7 +109,7 @@ impl AuthorizationCache {
     /// If the token is unknown or expired, or its user was deleted.
     pub fn authenticate(&self, token: &str, now: Timestamp) -> Result<(Identity, Timestamp), TokenProblem> {
         let secret: UserSecret = token.parse().map_err(|_| TokenProblem::Unknown)?;
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read().ignore_poison();
         let spec = known.tokens.get(secret.id()).filter(|spec| secret.has_hash(&spec.secret_hash));
         let spec = spec.ok_or(TokenProblem::Unknown)?;
         let user = known.users.get(&spec.user).filter(|(uid, _)| *uid == spec.user_uid);
@@ -120,7 +121,7 @@ impl AuthorizationCache {
     /// The identity provider of an issuer, if there is exactly one.
     #[must_use]
     pub fn provider(&self, issuer: &str) -> Option<IdentityProvider> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read().ignore_poison();
         let mut of_issuer = known.providers.values().filter(|provider| provider.spec.issuer == issuer);
         match (of_issuer.next(), of_issuer.next()) {
             (Some(only), None) => Some(only.clone()),
@@ -131,7 +132,7 @@ impl AuthorizationCache {
     /// Whether the identity provider with this uid still exists.
     #[must_use]
     pub fn has_provider(&self, uid: &str) -> bool {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read().ignore_poison();
         known.providers.values().any(|provider| provider.metadata.uid == uid)
     }
 
@@ -211,7 +212,7 @@ impl AuthorizationCache {
     }
 
     fn change(&self, make: impl FnOnce(&mut AuthCache)) {
-        make(&mut self.known.write().unwrap_or_else(PoisonError::into_inner));
+        make(&mut self.known.write().ignore_poison());
         self.changed.send_modify(|n| *n += 1);
     }
 }

@@ -7,12 +7,13 @@
 //!
 //! Deliberately absent: key storage and rotation.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
+use fluvial_base::poison::IgnorePoison as _;
 use fluvial_base::store::Revision;
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -98,19 +99,19 @@ impl Vault {
     /// Replaces the keys: `sealing` encrypts and decrypts, `others` only decrypt.
     pub fn replace<'a>(&self, sealing: &'a DataKey, others: impl IntoIterator<Item = &'a DataKey>) {
         let locks = std::iter::once(sealing).chain(others).map(KeyedCipher::new).collect();
-        *self.locks.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locks);
+        *self.locks.write().ignore_poison() = Arc::new(locks);
     }
 
     /// The revision since which this vault has had all of the fleet's keys, or `None` if it may lack one now. If a
     /// value from that revision or a later one does not decrypt here, it does not decrypt on any hub.
     #[must_use]
     pub fn complete_since(&self) -> Option<Revision> {
-        *self.complete_since.read().unwrap_or_else(PoisonError::into_inner)
+        *self.complete_since.read().ignore_poison()
     }
 
     /// Sets [`Self::complete_since`].
     pub fn set_complete_since(&self, revision: Option<Revision>) {
-        *self.complete_since.write().unwrap_or_else(PoisonError::into_inner) = revision;
+        *self.complete_since.write().ignore_poison() = revision;
     }
 
     /// The ids of the vault's keys.
@@ -120,7 +121,7 @@ impl Vault {
     }
 
     fn locks(&self) -> Arc<Vec<KeyedCipher>> {
-        self.locks.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.locks.read().ignore_poison().clone()
     }
 
     /// Encrypts `plain` for storage at `key`.

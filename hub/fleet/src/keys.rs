@@ -15,7 +15,7 @@ pub mod follower;
 pub mod leader;
 pub mod own_certificate;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use fluvial_certs::{Authority, SpkiPin, TrustDomain};
 use fluvial_hub_core::audit::AuditAction;
@@ -24,6 +24,7 @@ use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::status::ApiError;
 use fluvial_hub_core::vault::{DataKey, KEY_BYTES, Vault, key_id};
 use fluvial_model::fleet::rotation::{Rotation, SharedKey};
+use fluvial_model::poison::IgnorePoison as _;
 use fluvial_model::store::{Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, StoreError};
 use secrecy::SecretString;
@@ -189,7 +190,7 @@ impl Keys {
     /// The active Secret encryption key.
     #[must_use]
     pub fn data_key(&self) -> DataKey {
-        self.data_key.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.data_key.read().ignore_poison().clone()
     }
 
     /// The id of the key in use.

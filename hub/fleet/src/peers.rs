@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use fluvial_macros::dyn_async;
 use fluvial_model::fleet::key_check::PeerAnswers;
 use fluvial_model::fleet::rotation::SharedKey;
 use fluvial_model::manifest::BlockHash;
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::clients::HubServiceClient;
 use fluvial_proto::transport::Connector;
 use fluvial_proto::v1;
@@ -251,7 +252,7 @@ impl Peers {
     }
 
     fn client(&self, hub: &Hub) -> Result<HubServiceClient, DialError> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.locked();
         let key = (hub.id, hub.address.clone());
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),

@@ -1,9 +1,10 @@
 //! The registry of this hub's sessions, through which requests reach agents.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1;
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
@@ -71,7 +72,7 @@ impl Drop for SessionEntry {
 
 impl Registry {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.locked()
     }
 
     /// Registers a session, replacing any older session of the cluster: an agent may reconnect before the hub notices

@@ -14,7 +14,7 @@
 mod copier;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_certs::Identity;
@@ -22,6 +22,7 @@ use fluvial_certs::listen::{Splice, splice};
 use fluvial_model::causes::chain;
 use fluvial_model::kinds::cluster::HubRelay;
 use fluvial_model::names::printable;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::report::Problem;
 use fluvial_proto::v1;
 use fluvial_runtime::Stream;
@@ -91,7 +92,7 @@ impl Splices {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<u64, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.locked()
     }
 
     /// Handles the first message of a spliced connection. The error is the reason for a refusal.

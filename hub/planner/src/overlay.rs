@@ -4,9 +4,10 @@
 //! [`Preview`](crate::Preview) lists nothing after it has begun to write, except Quotas, which it does not change.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_macros::dyn_async;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::store::{Event, KeyValue, Op, Revision, Txn, TxnOutcome};
 use fluvial_raft::{Consistency, Leadership, ListRequest, Listing, Store, StoreError, Watch};
 
@@ -28,7 +29,7 @@ impl Overlay {
     }
 
     fn writes(&self) -> MutexGuard<'_, Writes> {
-        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writes.locked()
     }
 
     /// Writes a key, or deletes it.

@@ -1,13 +1,12 @@
 //! ③⑧ Copy rules and drains: starts and cancels the operations that protect a dataset, and writes each rule's status.
 
-use std::sync::PoisonError;
-
 use fluvial_hub_core::admission::Origin;
 use fluvial_hub_core::clock::begin;
 use fluvial_hub_core::objects::ObjectError;
 use fluvial_model::binding::DatasetUids;
 use fluvial_model::datasets::protection::{self, Actions, Inputs};
 use fluvial_model::kinds::{CopyRule, CopyRuleStatus, DataMigrate, Dataset, DatasetStatus, Operation as _};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::readiness::{Health, Readiness};
 use fluvial_model::resource::{Kind, Resource as _};
 
@@ -60,7 +59,7 @@ fn decide(
     rules: &[&CopyRule],
     status: &mut DatasetStatus,
 ) -> Actions {
-    let mut queue = informer.rule_queue.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut queue = informer.rule_queue.locked();
     let before = queue.release(name);
     let tasks = status.protection.iter().flat_map(|protection| &protection.tasks).filter(|task| task.running);
     let named = tasks.filter_map(|task| {
@@ -92,7 +91,7 @@ fn decide(
 
 /// Takes a deleted dataset out of the queues.
 pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
-    informer.rule_queue.lock().unwrap_or_else(PoisonError::into_inner).release(name);
+    informer.rule_queue.locked().release(name);
 }
 
 /// Writes the status of a rule.

@@ -1,8 +1,9 @@
 //! Lets the commands of each namespace take turns, without holding up those of other namespaces.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use fluvial_model::poison::Locked as _;
 use tokio::sync::OwnedMutexGuard;
 
 #[derive(Default)]
@@ -15,7 +16,7 @@ impl NamespaceTurns {
     }
 
     fn queue_of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.locked();
         queues.retain(|_, queue| queue.strong_count() > 0);
         let queue = queues.get(namespace).and_then(Weak::upgrade).unwrap_or_default();
         queues.insert(namespace.to_owned(), Arc::downgrade(&queue));

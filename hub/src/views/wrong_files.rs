@@ -4,10 +4,11 @@
 //! client's next attempt then uses another source, or is told the cause.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use fluvial_model::manifest::Digest;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::routing::route::Source;
 
 const MAX_REMEMBERED: usize = 1024;
@@ -22,7 +23,7 @@ pub(super) struct WrongFiles(Mutex<VecDeque<(Digest, Source, Instant)>>);
 
 impl WrongFiles {
     fn all(&self) -> MutexGuard<'_, VecDeque<(Digest, Source, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub fn add(&self, digest: Digest, source: &Source) {

@@ -5,10 +5,11 @@
 //! hour old or names a dead process on this host.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Condvar, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, LazyLock, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +62,7 @@ impl Content {
             return false;
         }
         if self.pid == std::process::id() {
-            return !HELD.lock().unwrap_or_else(PoisonError::into_inner).contains(name);
+            return !HELD.locked().contains(name);
         }
         let Ok(pid) = i32::try_from(self.pid) else { return true };
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), None) == Err(nix::errno::Errno::ESRCH)
@@ -104,7 +105,7 @@ impl Lock {
             Arc::new(Shared { files, cipher, exclusive, stop, name: Mutex::default(), given_up: Condvar::new() });
         shared.check_conflicts("")?;
         let name = shared.write()?;
-        name.clone_into(&mut shared.name.lock().unwrap_or_else(PoisonError::into_inner));
+        name.clone_into(&mut shared.name.locked());
         let mut lock = Self { shared: shared.clone(), renewer: None };
         std::thread::sleep(RECHECK_DELAY);
         shared.check_conflicts(&name)?;
@@ -116,7 +117,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        let name = std::mem::take(&mut *self.shared.name.lock().unwrap_or_else(PoisonError::into_inner));
+        let name = std::mem::take(&mut *self.shared.name.locked());
         self.shared.given_up.notify_all();
         if let Some(renewer) = self.renewer.take() {
             // Release the lock even if the renewer panicked.
@@ -158,11 +159,11 @@ impl Shared {
         let sealed = self.cipher.encrypt_json(&Content::own(self.exclusive), None);
         let name = file_name(&sealed);
         // Register before writing, so that other tasks in this process do not consider the lock stale.
-        HELD.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
+        HELD.locked().insert(name.clone());
         match self.files.write(RepositoryPath::In(Folder::Locks, &name), &[sealed.into()]) {
             Ok(()) => Ok(name),
             Err(error) => {
-                HELD.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+                HELD.locked().remove(&name);
                 Err(error.into())
             }
         }
@@ -176,14 +177,14 @@ impl Shared {
             // The lock becomes stale when this process exits, or after half an hour.
             tracing::warn!(lock = name, error = &error as &dyn std::error::Error, "a lock could not be removed");
         }
-        HELD.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        HELD.locked().remove(name);
     }
 
     fn renew(&self) {
         let mut renewed = Instant::now();
-        let mut name = self.name.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut name = self.name.locked();
         while !name.is_empty() {
-            let waited = self.given_up.wait_timeout(name, RENEW).unwrap_or_else(PoisonError::into_inner);
+            let waited = self.given_up.wait_timeout(name, RENEW).ignore_poison();
             name = waited.0;
             if name.is_empty() || !waited.1.timed_out() {
                 continue;

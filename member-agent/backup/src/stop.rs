@@ -1,7 +1,8 @@
 //! A stop signal and first error shared by an operation's threads. `rustic_core` would hide the errors of its backend.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_transfer::TransferError;
 use rustic_core::{ErrorKind, RusticError};
 use tokio_util::sync::CancellationToken;
@@ -24,12 +25,12 @@ impl Stop {
 
     /// Stops the work. Only the first error is kept.
     pub(crate) fn fail(&self, error: BackupError) {
-        self.first.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.first.locked().get_or_insert(error);
     }
 
     /// Whether the work must end.
     pub(crate) fn stopped(&self) -> bool {
-        self.cancel.is_cancelled() || self.first.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.cancel.is_cancelled() || self.first.locked().is_some()
     }
 
     /// Fails if the work must end. The reason is left for [`Self::take`].
@@ -46,7 +47,7 @@ impl Stop {
 
     /// Takes the reason why the work stopped. Call this after all threads have ended.
     pub(crate) fn take(&self) -> Option<BackupError> {
-        let first = self.first.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let first = self.first.locked().take();
         first.or_else(|| self.cancel.is_cancelled().then_some(CANCELLED.into()))
     }
 

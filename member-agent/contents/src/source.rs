@@ -1,11 +1,12 @@
 //! Reads ranges of a version's files from the dataset's sources, within a budget of requests and bytes.
 
 use std::cell::OnceCell;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::{Found, Reader, Tag};
 use fluvial_transfer::records::listing::OpenMount;
@@ -49,7 +50,7 @@ impl Sources {
     /// What is left of the budget.
     #[must_use]
     pub fn left(&self) -> Budget {
-        *self.left.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.left.locked()
     }
 
     pub(crate) fn check_running(&self) -> Result<(), Error> {
@@ -75,24 +76,24 @@ impl Sources {
     pub(crate) fn for_each<I: Sync, T: Send>(&self, items: &[I], read: impl Fn(&I) -> T + Sync) -> Vec<T> {
         let waiting = Mutex::new(items.iter());
         let results = Mutex::new(Vec::new());
-        let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = || waiting.locked().next();
         std::thread::scope(|scope| {
             for _ in 0..READERS.min(items.len()) {
                 scope.spawn(|| {
                     while let Some(item) = next() {
                         let result = read(item);
-                        results.lock().unwrap_or_else(PoisonError::into_inner).push(result);
+                        results.locked().push(result);
                     }
                 });
             }
         });
-        results.into_inner().unwrap_or_else(PoisonError::into_inner)
+        results.into_inner().ignore_poison()
     }
 
     /// Makes one request for at most `bytes`.
     fn request<T>(&self, bytes: u64, call: impl Future<Output = Result<T, TransferError>>) -> Result<T, Unread> {
         {
-            let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut left = self.left.locked();
             let requests = left.requests.checked_sub(1).ok_or(Unread::OverBudget)?;
             *left = Budget { requests, bytes: left.bytes.checked_sub(bytes).ok_or(Unread::OverBudget)? };
         }
@@ -104,7 +105,7 @@ impl Sources {
             }
             Some(Err(error)) if error.is_transient() || matches!(error, TransferError::CredentialsRefused { .. }) => {
                 // The other threads would each wait for the same failure.
-                *self.left.lock().unwrap_or_else(PoisonError::into_inner) = Budget { requests: 0, bytes: 0 };
+                *self.left.locked() = Budget { requests: 0, bytes: 0 };
                 Err(Unread::Failed(error.into()))
             }
             Some(Err(error)) => Err(Unread::Unavailable(chain(&error))),

@@ -11,11 +11,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use fluvial_engine::CachedFile;
 use fluvial_macros::dyn_async;
 use tokio::runtime::Handle;
@@ -119,7 +120,7 @@ impl Client {
     }
 
     fn complete(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Complete>>> {
-        self.complete.lock().unwrap_or_else(PoisonError::into_inner)
+        self.complete.locked()
     }
 
     /// Re-pins all open complete files on a new connection.
@@ -162,7 +163,7 @@ impl Client {
     }
 
     fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Answer>>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.locked()
     }
 
     /// Delivers a reply to its waiter. Returns messages that are not replies.
@@ -324,7 +325,7 @@ struct RemoteHandle {
 
 impl Remote {
     fn agent_handle(&self) -> MutexGuard<'_, AgentFileHandle> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.locked()
     }
 
     /// Returns the cache file if it already contains the range. Needs no agent.
@@ -416,7 +417,7 @@ impl ReadAt for Arc<Remote> {
         }
         let length = u32::try_from(end - offset).unwrap_or(MAX_READ_BYTES);
         if self.agent_handle().opened == OpenedAs::Filling {
-            let readahead = self.readahead.lock().unwrap_or_else(PoisonError::into_inner).step(offset..end, self.size);
+            let readahead = self.readahead.locked().step(offset..end, self.size);
             for range in readahead {
                 self.clone().read_ahead(range.start, range.end);
             }
@@ -459,18 +460,14 @@ struct Complete {
 
 impl Complete {
     fn handle(&self) -> Option<HandleId> {
-        *self.handle.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.handle.locked()
     }
 
     async fn pin(&self, link: &Link) {
         let keep = |request| FromMount::Keep { request, root: self.root, path: self.path.clone() };
         match self.client.ask(link, keep).await {
             Ok(Some(Answer::Opened { handle, .. })) => {
-                let earlier = self
-                    .handle
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .replace(HandleId { link: link.number, handle });
+                let earlier = self.handle.locked().replace(HandleId { link: link.number, handle });
                 earlier.into_iter().for_each(|handle| self.client.close(handle));
             }
             // The file was evicted or its version superseded, but its data stays readable until closed. After a

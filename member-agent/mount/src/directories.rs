@@ -7,9 +7,10 @@
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
-use std::sync::{Once, PoisonError, RwLock};
+use std::sync::{Once, RwLock};
 
 use fluvial_base::manifest::{Digest, Item, ReadError, RelativePath};
+use fluvial_base::poison::IgnorePoison as _;
 use serde::{Deserialize, Serialize};
 
 use crate::tree::Tree;
@@ -66,13 +67,13 @@ impl Directories {
     }
 
     fn count(&self, ino: u64, path: RelativePath, lookups: u64) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write().ignore_poison();
         known.entry(ino).or_insert(Directory { path, lookups: 0, found: None, listed: None }).lookups += lookups;
     }
 
     /// Takes back lookups, and drops a directory that the kernel no longer knows.
     pub(crate) fn forget(&self, ino: u64, lookups: u64) {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write().ignore_poison();
         let Some(directory) = known.get_mut(&ino) else { return };
         directory.lookups = directory.lookups.saturating_sub(lookups);
         if directory.lookups == 0 {
@@ -81,7 +82,7 @@ impl Directories {
     }
 
     pub(crate) fn contains(&self, ino: u64) -> bool {
-        self.known.read().unwrap_or_else(PoisonError::into_inner).contains_key(&ino)
+        self.known.read().ignore_poison().contains_key(&ino)
     }
 
     /// The pre-order index of a directory in a version, or `None` if that version has no such directory.
@@ -92,13 +93,13 @@ impl Directories {
             self.rebuilt.call_once(|| rebuilt = self.enter_all(tree));
             rebuilt?;
         }
-        let path = match self.known.read().unwrap_or_else(PoisonError::into_inner).get(&ino) {
+        let path = match self.known.read().ignore_poison().get(&ino) {
             Some(Directory { found: Some((at, preorder)), .. }) if *at == version => return Ok(Some(*preorder)),
             Some(directory) => directory.path.clone(),
             None => return Ok(None),
         };
         let Some((preorder, Item::Directory { .. })) = tree.find(&path)? else { return Ok(None) };
-        if let Some(directory) = self.known.write().unwrap_or_else(PoisonError::into_inner).get_mut(&ino) {
+        if let Some(directory) = self.known.write().ignore_poison().get_mut(&ino) {
             directory.found = Some((version, preorder));
         }
         Ok(Some(preorder))
@@ -107,7 +108,7 @@ impl Directories {
     /// Records that a directory is opened in this version. Returns whether the listing that the kernel has cached is
     /// still valid.
     pub(crate) fn open(&self, ino: u64, version: u32) -> bool {
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.write().ignore_poison();
         known.get_mut(&ino).is_some_and(|directory| directory.listed.replace(version) == Some(version))
     }
 

@@ -16,11 +16,12 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::{Duration, Instant};
 
 use fluvial_base::manifest::{Item, ReadError};
 use fluvial_base::owner::Owner;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fuser::{
     Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner,
     OpenAccMode, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
@@ -138,23 +139,23 @@ impl Shared {
     }
 
     fn distrusted(&self) -> MutexGuard<'_, HashSet<u64>> {
-        self.distrusted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.distrusted.locked()
     }
 
     fn passthrough(&self) -> MutexGuard<'_, Passthrough> {
-        self.passthrough.lock().unwrap_or_else(PoisonError::into_inner)
+        self.passthrough.locked()
     }
 
     fn opens(&self) -> MutexGuard<'_, Opens> {
-        self.opens.lock().unwrap_or_else(PoisonError::into_inner)
+        self.opens.locked()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.locked()
     }
 
     fn handle(&self, handle: FileHandle) -> Option<Arc<OpenHandle>> {
-        self.handles.read().unwrap_or_else(PoisonError::into_inner).get(&handle.0).cloned()
+        self.handles.read().ignore_poison().get(&handle.0).cloned()
     }
 
     /// Fast path for opening a complete file that is already registered with the kernel. Otherwise returns the reply
@@ -212,7 +213,7 @@ impl Shared {
             return reply.error(errno(&error));
         }
         let open = Arc::new(OpenHandle { inode, passthrough, opened: OnceCell::new_with(Some(opened)) });
-        self.handles.write().unwrap_or_else(PoisonError::into_inner).insert(handle, open);
+        self.handles.write().ignore_poison().insert(handle, open);
         match backing {
             Some(backing) => raw::with_registered(reply, backing.number, |reply, name| {
                 reply.opened_passthrough(FileHandle(handle), FopenFlags::empty(), name);
@@ -229,7 +230,7 @@ impl Shared {
 
     /// Forgets a handle.
     fn released(&self, handle: u64) {
-        let open = self.handles.write().unwrap_or_else(PoisonError::into_inner).remove(&handle);
+        let open = self.handles.write().ignore_poison().remove(&handle);
         let Some(open) = open else { return };
         self.table().closed(handle);
         self.opens().close(open.inode, open.passthrough, Instant::now());
@@ -239,7 +240,7 @@ impl Shared {
     fn release_resent_open(&self, number: u64) {
         if table::is_resent(number) {
             let request = table::original_id(number);
-            let never_given = self.inherited.lock().unwrap_or_else(PoisonError::into_inner).remove(&request);
+            let never_given = self.inherited.locked().remove(&request);
             never_given.into_iter().for_each(|handle| self.released(handle));
         }
     }
@@ -314,7 +315,7 @@ impl DatasetFs {
         if let Some(current) = self.shared.versions.unchanged(&inode) {
             return Ok((current, size));
         }
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.locked();
         if refused.len() >= MAX_REFUSED {
             refused.clear();
         }
@@ -339,7 +340,7 @@ impl DatasetFs {
         let Some(file) = file else { return Some(reply) };
         shared.opened(request, ino, size, Opened { contents: Contents::Complete(Arc::new(file)), lease: None }, reply);
         let open = DirectOpen { inode: ino, root: inode.tree.root, path: inode.place.path.clone() };
-        shared.direct_opens.lock().unwrap_or_else(PoisonError::into_inner).push(open);
+        shared.direct_opens.locked().push(open);
         None
     }
 

@@ -14,9 +14,10 @@
 //! Deliberately absent: callers in a PID namespace that this process cannot see.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::Locked as _;
 use fuser::{
     Errno, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
     ReplyWrite, Request,
@@ -97,7 +98,7 @@ impl Requests {
     }
 
     fn in_flight(&self) -> MutexGuard<'_, HashMap<u64, InFlight>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_flight.locked()
     }
 
     /// Tracks a request that changes these inodes, if any.
@@ -187,7 +188,7 @@ impl<R> Drop for Pending<R> {
 }
 
 fn take<R>(reply: &Mutex<Option<R>>) -> Option<R> {
-    reply.lock().unwrap_or_else(PoisonError::into_inner).take()
+    reply.locked().take()
 }
 
 fn should_interrupt(thread: u32, repeatable: bool, agent_is_down: bool) -> bool {

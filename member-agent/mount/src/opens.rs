@@ -7,9 +7,10 @@ use std::any::Any;
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_engine::is_untouched;
 use fuser::BackingId;
 
@@ -37,7 +38,7 @@ impl Registered {
     pub(crate) fn new(device: &Arc<File>, table: &Arc<Mutex<Table>>, inode: u64, file: &File) -> io::Result<Self> {
         let number = BackingId::create_raw(device, file)?;
         let registered = Self::known(device, table, number);
-        table.lock().unwrap_or_else(PoisonError::into_inner).registered(number, inode)?;
+        table.locked().registered(number, inode)?;
         Ok(registered)
     }
 
@@ -50,7 +51,7 @@ impl Registered {
 impl Drop for Registered {
     fn drop(&mut self) {
         raw::unregister(&self.device, self.number);
-        self.table.lock().unwrap_or_else(PoisonError::into_inner).unregistered(self.number);
+        self.table.locked().unregistered(self.number);
     }
 }
 

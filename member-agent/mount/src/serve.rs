@@ -13,11 +13,12 @@ use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::cache::FailedRead;
 use fluvial_base::causes::chain;
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::usage::Consumer;
 use fluvial_engine::{Contents, Engine, EngineError, OpenFile};
 use fluvial_transfer::BlockStore;
@@ -252,7 +253,7 @@ impl Slot {
     }
 
     fn takeover(&self) -> MutexGuard<'_, TakeoverState> {
-        self.takeover.lock().unwrap_or_else(PoisonError::into_inner)
+        self.takeover.locked()
     }
 
     /// Drops the takeover state, so the mount can no longer be taken over.
@@ -434,7 +435,7 @@ impl Connection {
     }
 
     fn files(&self) -> MutexGuard<'_, HashMap<u64, Arc<ServedFile>>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.locked()
     }
 
     async fn send(&self, message: &FromAgent) -> io::Result<()> {

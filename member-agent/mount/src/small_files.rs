@@ -3,11 +3,12 @@
 
 use std::fs::File;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use fluvial_base::manifest::preorder::weight;
 use fluvial_base::manifest::{Item, RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use tokio::runtime::Handle;
 
 use crate::files::Files;
@@ -38,7 +39,7 @@ impl SmallFiles {
     }
 
     fn locations(&self) -> MutexGuard<'_, Locations> {
-        self.locations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.locations.locked()
     }
 
     /// Opens the cached file, if its location is known and it is still there, unchanged.
@@ -62,7 +63,7 @@ impl SmallFiles {
     /// If the reader is going through a directory in order, locates the following files in the cache, and prefetches
     /// those that are missing.
     pub(crate) fn look_ahead(self: &Arc<Self>, inode: &Inode, runtime: &Handle) {
-        let mut siblings = self.siblings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut siblings = self.siblings.locked();
         let Some(from) = siblings.step(inode.version, inode.place.parent, inode.preorder) else { return };
         let (files, to) = batch(inode, from);
         siblings.mark_requested(to);

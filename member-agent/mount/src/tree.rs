@@ -3,13 +3,14 @@
 //! The tree is not held in memory, apart from a bounded cache of decoded blocks that a mount's versions share.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use fluvial_base::manifest::preorder::{self, IndexedEntry};
 use fluvial_base::manifest::{
     BlockHash, BlockRef, Difference, File, Item, Node, PageEntry, ReadError, RelativePath, Root, decode, diff,
 };
 use fluvial_base::owner::Owner;
+use fluvial_base::poison::IgnorePoison as _;
 use fluvial_transfer::BlockStore;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -76,7 +77,7 @@ pub struct Versions(RwLock<Vec<(u32, Arc<Tree>)>>);
 impl Versions {
     /// Adds a version, current from now on. An existing number is left unchanged.
     pub fn add(&self, number: u32, tree: Arc<Tree>) {
-        let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.write().ignore_poison();
         if let Err(at) = all.binary_search_by_key(&number, |(known, _)| *known) {
             all.insert(at, (number, tree));
         }
@@ -85,11 +86,11 @@ impl Versions {
     /// The current version.
     #[must_use]
     pub fn current(&self) -> Option<(u32, Arc<Tree>)> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).last().cloned()
+        self.0.read().ignore_poison().last().cloned()
     }
 
     pub(crate) fn is_current(&self, number: u32) -> bool {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).last().is_some_and(|(current, _)| *current == number)
+        self.0.read().ignore_poison().last().is_some_and(|(current, _)| *current == number)
     }
 
     /// The same entry in the current version, unless it has changed or is gone.
@@ -104,14 +105,14 @@ impl Versions {
 
     /// The root of the current version, if that has the same file at `path` as the version `root`.
     pub(crate) fn root_with_same_file(&self, root: Root, path: &RelativePath) -> Option<Root> {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.read().ignore_poison();
         let (earlier, current) = (all.iter().rfind(|(_, tree)| tree.root == root)?.1.clone(), all.last()?.1.clone());
         drop(all);
         is_same(&earlier.find(path).ok()??.1, &current.find(path).ok()??.1).then_some(current.root)
     }
 
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Tree>> {
-        let all = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.read().ignore_poison();
         all.binary_search_by_key(&number, |(known, _)| *known).ok().map(|at| all[at].1.clone())
     }
 }

@@ -6,10 +6,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 use std::{fs, io};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_base::usage::{Consumer, Counts};
 
 /// The spool directory, in the agent's data directory.
@@ -57,7 +58,7 @@ impl Spool {
 
     /// Writes the new counts, if the agent has collected the previous ones.
     pub(crate) fn write_if_collected(&self) {
-        let last_file = self.last_file.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last_file = self.last_file.locked().clone();
         if !last_file.is_some_and(|path| path.exists()) {
             self.write();
         }
@@ -65,7 +66,7 @@ impl Spool {
 
     /// Writes the new counts. After a failure they stay in the counter.
     pub(crate) fn write(&self) {
-        let mut last_file = self.last_file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_file = self.last_file.locked();
         let Some(counts) = self.counter.take() else { return };
         let now = SystemTime::now();
         let nanos = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();

@@ -10,9 +10,9 @@ mod deployment;
 pub mod receiver;
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use fluvial_model::kinds::{Dataset, Mount};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::uri::Uri;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -115,7 +115,7 @@ impl Context {
 
     /// The pods that use claims. All Datasets of a namespace share one recent list.
     async fn claim_users(&self, namespace: &str) -> Result<ClaimUsers, Error> {
-        let known = || self.claim_users.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.claim_users.locked();
         known().retain(|_, (_, at)| at.elapsed() < RETRY / 2);
         if let Some((users, _)) = known().get(namespace) {
             return Ok(users.clone());
@@ -129,7 +129,7 @@ impl Context {
     async fn set_exporter(&self, dataset: &Dataset, desired: Value) -> Result<(), Error> {
         let meta = &dataset.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
-        let exporters = || self.exporters.lock().unwrap_or_else(PoisonError::into_inner);
+        let exporters = || self.exporters.locked();
         if exporters().get(&key).is_some_and(|(known, at)| *known == desired && at.elapsed() < REREGISTER_INTERVAL) {
             return Ok(());
         }
@@ -153,7 +153,7 @@ impl Context {
     ) -> Result<Option<Obstacle>, Error> {
         let meta = &dataset.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
-        let applied = self.exporters.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
+        let applied = self.exporters.locked().get(&key).cloned();
         let cause = match (deployment::pod(&self.client, &meta.namespace, &meta.name).await?, applied) {
             (Some(pod), _) => deployment::why_unusable(&self.client, &pod, is_unreachable).await?,
             (None, Some((desired, _))) if !desired.is_null() => {

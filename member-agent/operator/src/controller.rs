@@ -7,12 +7,13 @@
 //! owned objects are deleted with their Dataset and [`crate::inventory`] cleans up the rest.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::engines;
 use fluvial_model::kinds::runtime::RunAs;
 use fluvial_model::kinds::{BoundRuntime, Dataset, DatasetPhase, DatasetStatus};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::readiness::{self, Server};
 use fluvial_model::reason::Reason;
 use fluvial_model::registration::DatasetRegistration;
@@ -86,11 +87,11 @@ impl Context {
     }
 
     fn registrations(&self) -> std::sync::MutexGuard<'_, HashMap<NamespacedName, LastRegistration>> {
-        self.registrations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registrations.locked()
     }
 
     pub(crate) fn references(&self) -> std::sync::MutexGuard<'_, BTreeMap<NamespacedName, DatasetReference>> {
-        self.references.lock().unwrap_or_else(PoisonError::into_inner)
+        self.references.locked()
     }
 
     /// Forgets the registrations not in `kept`, which must be sorted.
@@ -325,7 +326,7 @@ impl Context {
 
     /// Records when this Dataset last made progress, and returns the latest such time of all new Datasets.
     fn record_progress(&self, inputs: &Inputs<'_>) -> Timestamp {
-        let mut last = self.last_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_progress.locked();
         // Limit the time to now, because the clock may have been set back.
         *last = inputs.progress_time().unwrap_or_default().max(*last).min(inputs.now);
         *last
@@ -383,12 +384,12 @@ impl Context {
 
     /// The status that was just written to an object, which the informer cache may not show yet.
     fn recently_written(&self, uid: &str) -> Option<Value> {
-        let reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.recent_statuses.locked();
         reported.get(uid).filter(|(_, at)| at.elapsed() < INFORMER_LAG).map(|(last, _)| last.clone())
     }
 
     fn record_status_write(&self, uid: String, status: Value) {
-        let mut reported = self.recent_statuses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.recent_statuses.locked();
         if reported.len() >= MAX_RECENT_WRITES {
             reported.retain(|_, (_, at)| at.elapsed() < INFORMER_LAG);
         }

@@ -5,9 +5,10 @@
 //! desired state is unknown rather than empty.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::CacheWork;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
@@ -95,7 +96,7 @@ pub(crate) async fn keep(context: Arc<Context>) {
         }
         let pause = debounce(started, DEBOUNCE);
         let recheck = if reported.is_some() { RESYNC_INTERVAL } else { RETRY };
-        let has_uncreated = !context.uncreated.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+        let has_uncreated = !context.uncreated.locked().is_empty();
         let recheck = if has_uncreated { recheck.min(CREATE_RETRY.max(pause)) } else { recheck };
         tokio::select! {
             // The context owns the sender, so the channel cannot close.
@@ -181,7 +182,7 @@ async fn try_to_create(context: &Context, name: &NamespacedName, cache: &CacheWo
 
 /// Records why Datasets could not be created, and logs the problems that are new.
 fn record_uncreated(context: &Context, uncreated: HashMap<NamespacedName, Problem>) {
-    let mut known = context.uncreated.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = context.uncreated.locked();
     for ((namespace, name), problem) in uncreated.iter().filter(|(name, problem)| known.get(*name) != Some(*problem)) {
         tracing::warn!(namespace, name, "{}", problem.message);
     }

@@ -5,12 +5,13 @@
 //! requires.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::kinds::Dataset;
 use fluvial_model::kinds::embedded::Toleration;
 use fluvial_model::manifest::short_hash;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::WorkerNodes;
 use fluvial_model::uri::Uri;
 use futures::StreamExt as _;
@@ -64,7 +65,7 @@ impl Context {
     /// the rules.
     pub(crate) fn are_folders_located(&self, dataset: &Dataset) -> bool {
         let rules = self.folder_rules_of(dataset);
-        let known = self.folder_rules.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.folder_rules.locked();
         let are_known = rules.iter().all(|(rule, nodes)| known.get(rule) == Some(&nodes.rule()));
         if !are_known || (rules.is_empty() && !known.is_empty()) {
             self.folders_changed.notify_one();
@@ -107,7 +108,7 @@ pub(crate) async fn follow(context: Arc<Context>, machines: Informer<Node>, touc
             let eligible = all.iter().map(|machine| (machine.name_any(), BTreeSet::new()));
             context.agent.record_unmet(eligible.chain(unmet(&rules, &all)).collect());
             let located = folders.iter().map(|(rule, nodes)| (rule.clone(), nodes.rule())).collect();
-            *context.folder_rules.lock().unwrap_or_else(PoisonError::into_inner) = located;
+            *context.folder_rules.locked() = located;
             // Debounce: ten thousand nodes each update their status every few minutes.
             tokio::time::sleep(debounce(started, DEBOUNCE)).await;
             tokio::select! {

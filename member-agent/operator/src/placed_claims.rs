@@ -5,7 +5,7 @@
 //! counts only if it is bound to a volume whose handle names the dataset.
 
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_model::kinds::dataset::annotations;
@@ -13,6 +13,7 @@ use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::kinds::{Dataset, DatasetPhase};
 use fluvial_model::manifest::short_hash;
 use fluvial_model::names::NameRule;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::CacheWork;
 use fluvial_model::protocol::report::{ClaimStates, Problem, numbered_claim};
 use fluvial_model::reason::Reason;
@@ -195,7 +196,7 @@ impl<'a> ClaimFinder<'a> {
     fn cause(&self, cache: &CacheWork, name: &str) -> Problem {
         let namespace = &cache.dataset.namespace;
         let Some(dataset) = self.dataset(namespace, name) else {
-            let uncreated = self.context.uncreated.lock().unwrap_or_else(PoisonError::into_inner);
+            let uncreated = self.context.uncreated.locked();
             let problem = uncreated.get(&(namespace.clone(), name.to_owned())).cloned();
             return problem.unwrap_or_else(|| pending("its Dataset is being created".to_owned()));
         };

@@ -16,7 +16,7 @@ pub mod sidecar;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, State};
@@ -25,6 +25,7 @@ use axum::{Json, Router};
 use axum_server::tls_rustls::RustlsConfig;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use fluvial_model::poison::IgnorePoison as _;
 use futures::StreamExt as _;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
@@ -184,7 +185,7 @@ impl Webhook {
             return Answer { uid, allowed: true, ..Answer::default() };
         }
         let data = self.data(&namespace, &pod, &datasets);
-        let profile = self.profile.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let profile = self.profile.read().ignore_poison().clone();
         let affinity::Placed { pod: mut desired, warnings } =
             affinity::place(&pod, &data, &profile, |node| self.labels(node));
         let mounted = sidecar::mounted(&pod, &datasets);
@@ -207,7 +208,7 @@ impl Webhook {
 
     fn set_profile(&self, text: Option<&str>) {
         match text.map_or_else(|| Ok(Profile::default()), Profile::parse) {
-            Ok(profile) => *self.profile.write().unwrap_or_else(PoisonError::into_inner) = profile,
+            Ok(profile) => *self.profile.write().ignore_poison() = profile,
             Err(error) => {
                 let error = &error as &dyn std::error::Error;
                 tracing::error!(error, "cannot update the webhook profile; keeping the previous one");

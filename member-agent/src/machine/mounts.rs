@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use fluvial_engine::Engine;
 use fluvial_model::backoff::Backoff;
 use fluvial_model::manifest::Root;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{DatasetKey, JOB_MOUNTS};
 use fluvial_model::usage::Consumer;
 use fluvial_mount::device::{self, FS_TYPE, MountLine};
@@ -193,7 +194,7 @@ impl Mounts {
     }
 
     fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
-        self.shared.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.entries.locked()
     }
 
     /// Serves mount processes until cancelled, and leaves them running. Sends `Unmount` to a process unless
@@ -257,11 +258,11 @@ impl Mounts {
     }
 
     fn placeholders(&self) -> MutexGuard<'_, HashMap<String, (PathBuf, String)>> {
-        self.shared.placeholders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.placeholders.locked()
     }
 
     fn tasks(&self) -> MutexGuard<'_, JoinSet<()>> {
-        self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.tasks.locked()
     }
 
     /// Where a writable mount stages files, and how much.

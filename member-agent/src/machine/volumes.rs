@@ -18,7 +18,7 @@ mod reconciler;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_certs::files;
@@ -26,6 +26,7 @@ use fluvial_checksums::json;
 use fluvial_engine::Engine;
 use fluvial_model::kinds::dataset::reference::split_reference;
 use fluvial_model::manifest::Root;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Work};
 use fluvial_mount::device::MountLine;
 use fluvial_mount::serve::MountContent;
@@ -524,7 +525,7 @@ impl Volumes {
 
 impl Shared {
     fn staged(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Staged>> {
-        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.staged.locked()
     }
 
     fn has_mount(&self, id: &str) -> bool {

@@ -1,8 +1,9 @@
 //! What the agent needs for connections that a hub splices: which hub to dial, and which relays may use one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1::{SpliceRequest, SpliceTicket};
 use tokio::sync::mpsc;
 
@@ -22,7 +23,7 @@ pub(crate) struct Splices(Arc<Mutex<State>>);
 
 impl Splices {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// The address of the hub that has last accepted a session.

@@ -13,13 +13,14 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_model::caching::peer_cache::Node;
 use fluvial_model::engines::NodeReport;
 use fluvial_model::health::Machine;
 use fluvial_model::kinds::NodeUsage;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{ScanWork, Work};
 use fluvial_model::protocol::features;
 use fluvial_model::protocol::report::{
@@ -157,12 +158,12 @@ impl Nodes {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.shared.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.table.locked()
     }
 
     /// Sets this machine's entry in the peer list.
     pub fn set_own(&self, own: Option<Node>) {
-        *self.shared.own.lock().unwrap_or_else(PoisonError::into_inner) = own;
+        *self.shared.own.locked() = own;
         self.share();
     }
 
@@ -301,7 +302,7 @@ impl Nodes {
 
     /// Serializes merges, so that an older one cannot overwrite a newer one.
     fn lock_merges(&self) -> MutexGuard<'_, ()> {
-        self.shared.reporting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.reporting.locked()
     }
 
     /// Merges all reports for an assignment and writes the result to the ledger.
@@ -486,7 +487,7 @@ impl Nodes {
 
     /// Publishes the peer list if it changed.
     fn share(&self) {
-        let own = self.shared.own.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let own = self.shared.own.locked().clone();
         let node = |(name, known): (&String, &NodeState)| {
             let media = known.report.nodes.iter().flat_map(|node| &node.media);
             let capacity_bytes = media.map(|medium| medium.capacity_bytes).fold(0, u64::saturating_add);

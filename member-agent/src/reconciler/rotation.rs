@@ -6,9 +6,10 @@
 //! Invariant: a Secret that cannot be read changes nothing.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Work;
 
 use crate::machine::platform::kubernetes::Kubernetes;
@@ -31,7 +32,7 @@ impl Rotation {
     }
 
     fn in_use(&self) -> MutexGuard<'_, HashMap<String, Option<Secrets>>> {
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_use.locked()
     }
 
     /// The assignment, if it is long-lived and names a Secret of a cluster.

@@ -6,9 +6,10 @@
 //! that were copied after the last backup are compared again.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_transfer::{CopyReport, Gate, Phase, Progress, TransferError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -37,7 +38,7 @@ pub struct JournalBackups(Mutex<State>);
 
 impl JournalBackups {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Makes the due backups until `cancel`, and then all remaining ones.

@@ -22,8 +22,9 @@ use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{Acceptance, DatasetKey, Work, accept, caches_of};
 use fluvial_model::protocol::report::{Report, StoredReport};
 use fluvial_transfer::records::checked_database::CheckedDatabase;
@@ -158,7 +159,7 @@ impl Ledger {
     }
 
     fn state(&self) -> MutexGuard<'_, LedgerState> {
-        self.inner.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.held.locked()
     }
 
     /// Persists the changes from `decide`, applies them in memory, and notifies subscribers.
@@ -168,7 +169,7 @@ impl Ledger {
         decide: impl FnOnce(&LedgerState) -> (T, C),
     ) -> Result<T, Error> {
         // A poisoned lock is safe to use: a panic in the middle of a transaction rolls the transaction back.
-        let mut connection = self.inner.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = self.inner.connection.locked();
         let (answer, changes) = decide(&self.state());
         let changes: Vec<Change> = changes.into_iter().collect();
         if changes.is_empty() {

@@ -5,9 +5,10 @@
 //! not depend on a hub. A running operation that the hub no longer lists keeps its last lease, which then expires.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_model::routing::bandwidth::expired_rate;
 use fluvial_proto::v1;
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ impl Rates {
     /// Applies a rate update from the hub.
     pub(crate) fn receive(&self, rates: v1::Rates) {
         let until = Instant::now() + Duration::from_millis(rates.lease_ms);
-        let mut reported = self.senders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.senders.locked();
         let mut received = HashMap::new();
         for v1::Rate { operation, bytes_per_second } in rates.rates {
             let known = reported.remove(&operation).unwrap_or_default();
@@ -55,7 +56,7 @@ impl Rates {
     /// Returns the rate limit of `operation`, after its first lease arrives or the wait times out.
     pub(crate) async fn of(&self, operation: &str) -> OperationRate {
         let known = {
-            let mut reported = self.senders.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut reported = self.senders.locked();
             reported.entry(operation.to_owned()).or_default().clone()
         };
         let mut word = known.subscribe();

@@ -11,10 +11,11 @@ mod throttle;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_model::causes::chain;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::DatasetKey;
 use fluvial_model::usage::{Batch, Consumer, Entry, MAX_ENTRIES, REPORT_INTERVAL, decode};
 use fluvial_mount::usage::{self as spool, Counter};
@@ -56,10 +57,6 @@ impl std::fmt::Debug for Meter {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Meter {
     pub(crate) fn new(data_dir: &Path, link: HubLink, is_cluster_agent: bool) -> Arc<Self> {
         let throttle = Mutex::new(Throttle::new(if is_cluster_agent { REPORT_INTERVAL } else { NODE_INTERVAL }));
@@ -69,7 +66,7 @@ impl Meter {
 
     /// The counter for a consumer's reads.
     pub(crate) fn counter(&self, consumer: Consumer) -> Arc<Counter> {
-        lock(&self.counters).entry(consumer).or_default().clone()
+        self.counters.locked().entry(consumer).or_default().clone()
     }
 
     /// Saves the usage report of a node or a reader pod. A pod may report only on its own dataset, whose uid is `only`.
@@ -115,7 +112,7 @@ impl Meter {
 
     /// Saves and reports everything before a shutdown, because a pod's data directory is lost with the pod.
     pub(crate) async fn flush(self: &Arc<Self>) {
-        *lock(&self.throttle) = Throttle::new(Duration::ZERO);
+        *self.throttle.locked() = Throttle::new(Duration::ZERO);
         let flush = async {
             self.with_outbox(|meter, outbox| meter.save(outbox, &[])).await?;
             self.report().await
@@ -129,7 +126,7 @@ impl Meter {
         let now = Timestamp::now();
         let entry = |consumer, counts| Entry { consumer, counts, at: now };
         let mut entries: Vec<Entry> = mounted.iter().map(|dataset| entry(Consumer::new(dataset, ""), None)).collect();
-        lock(&self.counters).retain(|consumer, counter| {
+        self.counters.locked().retain(|consumer, counter| {
             // Check for readers before taking the counts. In the other order, the last reader could add to a counter
             // that is then dropped.
             let has_readers = Arc::get_mut(counter).is_none();
@@ -155,7 +152,7 @@ impl Meter {
         loop {
             let now = Instant::now();
             let next =
-                self.with_outbox(move |meter, outbox| outbox.next_batch(|it| lock(&meter.throttle).is_due(it, now)));
+                self.with_outbox(move |meter, outbox| outbox.next_batch(|it| meter.throttle.locked().is_due(it, now)));
             let Some(mut batch) = next.await? else { return Ok(()) };
             batch.sent_at = Timestamp::now();
             let report = UsageReport { batch: serde_json::json!(batch).to_string().into() };
@@ -170,7 +167,7 @@ impl Meter {
             self.with_outbox(|_, outbox| outbox.confirm()).await?;
             // A full batch means that there is a backlog, which is sent without throttling.
             if batch.entries.len() < MAX_ENTRIES {
-                lock(&self.throttle).sent(&batch.entries, now);
+                self.throttle.locked().sent(&batch.entries, now);
             }
         }
     }
@@ -181,7 +178,7 @@ impl Meter {
     ) -> Result<T, Status> {
         let meter = self.clone();
         let done = fluvial_runtime::spawn_blocking(move || {
-            let mut slot = lock(&meter.outbox);
+            let mut slot = meter.outbox.locked();
             let outbox = slot.take().map_or_else(|| Outbox::open(&meter.data_dir), Ok)?;
             call(&meter, slot.insert(outbox))
         });

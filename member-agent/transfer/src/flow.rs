@@ -11,10 +11,11 @@ mod window;
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::Bottleneck;
 use futures::TryStreamExt as _;
 use futures::stream::FuturesOrdered;
@@ -148,7 +149,7 @@ impl Flow {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     /// Sets the initial window from the mean file size and the round trip that the listings have shown. A copy of small

@@ -31,6 +31,7 @@ pub mod old_messages;
 pub mod own_names;
 pub mod owner;
 pub mod place;
+pub mod poison;
 pub mod problem;
 pub mod proxy;
 pub mod reason;

@@ -11,10 +11,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use thiserror::Error;
+
+use crate::poison::Locked as _;
 
 /// A client that reads nothing of a response for this long loses the response, which frees its memory.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -95,7 +97,7 @@ impl MemoryBudget {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.locked()
     }
 }
 

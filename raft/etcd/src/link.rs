@@ -8,10 +8,11 @@
 //! that is hung or dying, and a write sent on one would have an unknown outcome.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, KvClient, LeaseClient, WatchClient};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::Revision;
 use fluvial_raft::{StoreError, never_sent};
 use hyper_util::rt::TokioIo;
@@ -105,7 +106,7 @@ impl Link {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     /// The current connection; connects if there is none.

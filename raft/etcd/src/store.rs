@@ -1,10 +1,11 @@
 //! ② The etcd-backed store: opens its components, runs its tasks and implements [`Store`].
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_client::{GetOptions, TxnResponse};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::{KeyValue, Revision, Txn, TxnOutcome};
 use fluvial_base::table::Projection;
 use fluvial_macros::dyn_async;
@@ -201,13 +202,13 @@ impl EtcdStore {
     /// Revokes the lease and stops.
     pub async fn shutdown(&self) {
         self.cancel.cancel();
-        let presence = self.presence.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let presence = self.presence.locked().take();
         if let Some(presence) = presence
             && let Err(error) = presence.await
         {
             tracing::error!(%error, "the lease task failed");
         }
-        let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *self.tasks.locked());
         tasks.shutdown().await;
         self.inner.replica.close();
     }

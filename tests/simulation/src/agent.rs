@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_certs::tls::ALPN_H2;
@@ -16,6 +16,7 @@ use fluvial_member_agent::state::identity::DataDir;
 use fluvial_member_agent::state::ledger::{Assignment, Entry, Error, Ledger};
 use fluvial_member_agent::state::rates::Rates;
 use fluvial_member_agent::uplink::{Logs, Uplink};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::report::{AgentReport, CachePhase, CacheReport, Report};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ impl Agent {
     }
 
     pub fn promises(&self) -> MutexGuard<'_, Promises> {
-        self.promises.lock().unwrap_or_else(PoisonError::into_inner)
+        self.promises.locked()
     }
 
     /// Starts the agent as instance `process` on the data in `dir`.
@@ -52,14 +53,10 @@ impl Agent {
         runtime.spawn(async move {
             let opened = open(&dir, process).map_err(|error| format!("{error:#}"));
             let ledger = opened.as_ref().map(|opened| opened.ledger.clone()).map_err(Clone::clone);
-            *started.lock().unwrap_or_else(PoisonError::into_inner) = Some(ledger);
+            *started.locked() = Some(ledger);
             let Ok(Opened { uplink, ledger, state, profile }) = opened else { return };
             tokio::spawn(uplink.run());
-            tokio::spawn(forward(
-                state,
-                Arc::clone(&shared),
-                promises.lock().unwrap_or_else(PoisonError::into_inner).cluster.clone(),
-            ));
+            tokio::spawn(forward(state, Arc::clone(&shared), promises.locked().cluster.clone()));
             Worker { ledger, shared, promises, profile }.run().await;
         });
     }
@@ -72,7 +69,7 @@ impl Agent {
     /// The agent's ledger once the agent has started, or the reason why it could not start.
     #[must_use]
     pub fn ledger(&self) -> Option<Result<Ledger, String>> {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.started.locked().clone()
     }
 }
 
@@ -159,7 +156,7 @@ impl Worker {
         let entries = self.ledger.changed_since(0).entries;
         let assignments: Vec<Assignment> = entries.iter().map(|entry| Assignment::clone(&entry.assignment)).collect();
         let cursor = self.ledger.position().cursor;
-        let kept = self.promises.lock().unwrap_or_else(PoisonError::into_inner).check_invariants(&assignments, cursor);
+        let kept = self.promises.locked().check_invariants(&assignments, cursor);
         if let Err(broken) = kept {
             self.shared.violated(broken);
         }
@@ -184,7 +181,7 @@ impl Worker {
                 continue;
             }
             // A confirmed report must stay in the store, even if the agent has a newer report by now.
-            let mut promises = self.promises.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut promises = self.promises.locked();
             let newest = promises.stored.entry(assignment.id.clone()).or_default();
             *newest = number(last).max(*newest);
         }
@@ -195,7 +192,7 @@ impl Worker {
             // Simulate a slow cleanup.
             if self.shared.below(4) == 0 {
                 {
-                    let mut promises = self.promises.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut promises = self.promises.locked();
                     promises.forgotten.insert(id.clone(), generation);
                 }
                 self.ledger.call(move |ledger| ledger.forget(&id, generation)).await?;

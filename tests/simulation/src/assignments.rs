@@ -2,13 +2,14 @@
 //! conditional transactions like the planner's.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fluvial_hub::vault::Vault;
 use fluvial_model::kinds::{Secret, SecretKeySelector};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, DatasetKey, Endpoint, Work, assignment_key, assignments_prefix};
 use fluvial_model::protocol::report::report_key;
 use fluvial_model::resource::Resource as _;
@@ -75,7 +76,7 @@ pub struct Assigner {
 
 impl Assigner {
     fn promises(&self) -> MutexGuard<'_, Promises> {
-        self.promises.lock().unwrap_or_else(PoisonError::into_inner)
+        self.promises.locked()
     }
 
     /// Changes assignments until the run ends.

@@ -1,7 +1,9 @@
 //! Event counters of a run.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use fluvial_model::poison::Locked as _;
 
 /// Counts by name; clones share them.
 #[derive(Debug, Clone, Default)]
@@ -13,16 +15,16 @@ impl Figures {
     }
 
     pub fn add(&self, what: &str, number: u64) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(what.to_owned()).or_default() += number;
+        *self.0.locked().entry(what.to_owned()).or_default() += number;
     }
 
     #[must_use]
     pub fn number(&self, what: &str) -> u64 {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(what).copied().unwrap_or(0)
+        self.0.locked().get(what).copied().unwrap_or(0)
     }
 
     #[must_use]
     pub fn all(&self) -> BTreeMap<String, u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.locked().clone()
     }
 }

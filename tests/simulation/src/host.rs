@@ -1,9 +1,10 @@
 //! A complete hub on a simulated machine, except for the planner, which would undo the clients' assignments.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fluvial_hub::objects::Objects;
 use fluvial_hub::run::{Hub, HubConfig, HubStore, RunningHub};
+use fluvial_model::poison::Locked as _;
 use fluvial_raft::RaftStore;
 use fluvial_runtime::Listener;
 use tokio::runtime::Handle;
@@ -33,7 +34,7 @@ impl Host {
         runtime.spawn(async move {
             let hub = Hub::start(config).await.map(Arc::new);
             let hub = hub.map_err(|error| format!("{:#}", anyhow::Error::from(error)));
-            *started.lock().unwrap_or_else(PoisonError::into_inner) = Some(hub);
+            *started.locked() = Some(hub);
         });
     }
 
@@ -45,7 +46,7 @@ impl Host {
     /// The hub's store and objects once the hub has started, or the reason why it could not start.
     #[must_use]
     pub fn hub(&self) -> Option<Result<(RaftStore, Objects), String>> {
-        let started = self.started.lock().unwrap_or_else(PoisonError::into_inner);
+        let started = self.started.locked();
         Some(started.as_ref()?.clone().and_then(|hub| match hub.store() {
             HubStore::Raft(store) => Ok((store.clone(), hub.objects().clone())),
             #[allow(unreachable_patterns, reason = "the hub may be built with another store")]

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_runtime::Stream as Carried;
 use fluvial_runtime::simulation::{Bytes, Connecting, Lost, RpcFaults};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -93,7 +94,7 @@ struct Inner {
 impl Inner {
     fn break_streams(&self, node: u64) {
         for stream in &self.streams {
-            let mut stream = lock(stream);
+            let mut stream = stream.locked();
             if stream.ends.contains(&node) {
                 stream.reset();
             }
@@ -104,10 +105,6 @@ impl Inner {
 /// The network that all nodes share.
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<Inner>>);
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A machine's address by host name.
 #[must_use]
@@ -144,39 +141,39 @@ impl Network {
 
     /// Blocks traffic in one direction.
     pub fn block(&self, from: u64, to: u64) {
-        lock(&self.0).blocked.insert((from, to));
+        self.0.locked().blocked.insert((from, to));
     }
 
     /// Removes all partitions.
     pub fn heal(&self) {
-        lock(&self.0).blocked.clear();
+        self.0.locked().blocked.clear();
     }
 
     pub fn set_calls(&self, calls: Calls) {
-        lock(&self.0).calls = calls;
+        self.0.locked().calls = calls;
     }
 
     /// Cuts a node's power: its streams go silent and it accepts no connections.
     pub fn power_off(&self, node: u64) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.locked();
         inner.silent.insert(node);
         inner.listeners.remove(&node);
     }
 
     /// Simulates the death of a node's process: its streams break and new connections are refused.
     pub fn killed(&self, node: u64) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.locked();
         inner.listeners.remove(&node);
         inner.break_streams(node);
     }
 
     /// The node has rebooted and lost its former streams.
     pub fn power_on(&self, node: u64) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.locked();
         inner.silent.remove(&node);
         inner.listeners.insert(node, Listener::default());
         for stream in &inner.streams {
-            let mut stream = lock(stream);
+            let mut stream = stream.locked();
             if let Some(end) = stream.ends.iter().position(|end| *end == node) {
                 stream.forgotten = true;
                 stream.directions[end].in_flight.clear();
@@ -186,9 +183,9 @@ impl Network {
 
     /// Breaks every stream between the two nodes.
     pub fn reset(&self, one: u64, other: u64) {
-        let inner = lock(&self.0);
+        let inner = self.0.locked();
         for stream in &inner.streams {
-            let mut stream = lock(stream);
+            let mut stream = stream.locked();
             if !stream.reset && (stream.ends == [one, other] || stream.ends == [other, one]) {
                 inner.figures.count("streams broken");
                 stream.reset();
@@ -198,11 +195,11 @@ impl Network {
 
     /// Delivers everything that is due at `now`.
     pub fn deliver(&self, now: u64) {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.locked();
         let inner = &mut *inner;
         inner.now = now;
         for stream in &inner.streams {
-            let mut stream = lock(stream);
+            let mut stream = stream.locked();
             let (ends, forgotten, mut refused) = (stream.ends, stream.forgotten, false);
             for (from, direction) in stream.directions.iter_mut().enumerate() {
                 let (from, to) = (ends[from], ends[1 - from]);
@@ -235,7 +232,7 @@ impl Network {
                 stream.reset();
             }
         }
-        inner.streams.retain(|stream| lock(stream).open_ends > 0);
+        inner.streams.retain(|stream| stream.locked().open_ends > 0);
     }
 
     /// Starts listening on `node`.
@@ -257,11 +254,11 @@ impl Network {
     async fn connect(&self, from: u64, to: u64) -> io::Result<Socket> {
         loop {
             let wait = {
-                let mut inner = lock(&self.0);
+                let mut inner = self.0.locked();
                 1 + inner.random.below(3)
             };
             tokio::time::sleep(Duration::from_millis(wait)).await;
-            let mut inner = lock(&self.0);
+            let mut inner = self.0.locked();
             let inner = &mut *inner;
             let stopped = |one, other| inner.blocked.contains(&(one, other));
             if stopped(from, to) || stopped(to, from) || inner.silent.contains(&to) {
@@ -296,7 +293,7 @@ pub struct Socket {
 
 impl Bytes for Socket {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
-        Ok(address(lock(&self.stream).ends[1 - self.end]))
+        Ok(address(self.stream.locked().ends[1 - self.end]))
     }
 
     fn set_nodelay(&self, _: bool) -> io::Result<()> {
@@ -306,7 +303,7 @@ impl Bytes for Socket {
 
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut stream = lock(&self.stream);
+        let mut stream = self.stream.locked();
         if stream.reset {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
@@ -329,9 +326,9 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut inner = lock(&self.network.0);
+        let mut inner = self.network.0.locked();
         let inner = &mut *inner;
-        let mut stream = lock(&self.stream);
+        let mut stream = self.stream.locked();
         if stream.reset {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
@@ -357,14 +354,14 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        lock(&self.stream).directions[self.end].ended = true;
+        self.stream.locked().directions[self.end].ended = true;
         Poll::Ready(Ok(()))
     }
 }
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let mut stream = lock(&self.stream);
+        let mut stream = self.stream.locked();
         stream.directions[self.end].ended = true;
         stream.open_ends -= 1;
     }
@@ -382,7 +379,7 @@ impl fluvial_runtime::simulation::Incoming for Incoming {
     }
 
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Carried, SocketAddr)>> {
-        let mut inner = lock(&self.network.0);
+        let mut inner = self.network.0.locked();
         // No listener means the machine is off, and this task is about to be dropped.
         let Some(listener) = inner.listeners.get_mut(&self.node) else { return Poll::Pending };
         match listener.waiting.pop_front() {
@@ -402,7 +399,7 @@ impl Network {
     /// Chooses the faults for the next RPC.
     #[must_use]
     pub fn next_rpc_faults(&self) -> RpcFaults {
-        let mut inner = lock(&self.0);
+        let mut inner = self.0.locked();
         let inner = &mut *inner;
         let mut late = || {
             if inner.random.below(1000) < inner.calls.late {

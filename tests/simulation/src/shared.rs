@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_hub::objects::Objects;
+use fluvial_model::poison::Locked as _;
 use fluvial_raft::RaftStore;
 use tokio::runtime::Handle;
 
@@ -20,18 +21,18 @@ pub struct Trace(Arc<Mutex<(u64, String)>>);
 
 impl Trace {
     pub fn at(&self, tick: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0 = tick;
+        self.0.locked().0 = tick;
     }
 
     pub fn record(&self, what: std::fmt::Arguments<'_>) {
-        let (tick, text) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (tick, text) = &mut *self.0.locked();
         // Writing to a String cannot fail.
         let _ = writeln!(text, "{:>8.3} {what}", *tick as f64 / 1000.0);
     }
 
     #[must_use]
     pub fn take(&self) -> String {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).1)
+        std::mem::take(&mut self.0.locked().1)
     }
 }
 
@@ -99,15 +100,15 @@ impl SharedState {
     }
 
     pub fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.locked()
     }
 
     pub fn serving_nodes(&self) -> MutexGuard<'_, BTreeMap<u64, ServingNode>> {
-        self.serving_nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.serving_nodes.locked()
     }
 
     pub fn below(&self, limit: u64) -> u64 {
-        self.random.lock().unwrap_or_else(PoisonError::into_inner).below(limit)
+        self.random.locked().below(limit)
     }
 
     pub fn set_tick(&self, tick: u64) {

@@ -3,9 +3,10 @@
 //! Reports carry an increasing sequence number in place of the cached byte count.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::assignment_key;
 use fluvial_model::protocol::report::{Report, StoredReport, report_key};
 use fluvial_model::store::KeyValue;
@@ -30,7 +31,7 @@ pub async fn watch(shared: Arc<SharedState>, promises: Arc<Mutex<Promises>>) {
         tokio::time::sleep(Duration::from_millis(100 + shared.below(600))).await;
         let Some(serving_node) = shared.serving_node() else { continue };
         let (cluster, reported) = {
-            let promises = promises.lock().unwrap_or_else(PoisonError::into_inner);
+            let promises = promises.locked();
             (promises.cluster.clone(), promises.stored.clone())
         };
         let asking = missing(serving_node.store.clone(), cluster, reported);

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::SystemTime;
 
+use fluvial_base::poison::Locked as _;
 use futures::TryStreamExt as _;
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, CompleteMultipartUploadInput, CompleteMultipartUploadOutput,
@@ -78,7 +79,7 @@ impl Bucket {
 
     fn index(&self) -> MutexGuard<'_, Index> {
         // No update is left half done by a panic: each is one insertion or removal.
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.locked()
     }
 
     fn is_here(&self, bucket: &str) -> S3Result {

@@ -1,6 +1,8 @@
 //! Writes folders as people do. The hub knows a folder only by its `file://` URI with the real path.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use fluvial_base::poison::Locked as _;
 
 const FOLDER: &str = "file://";
 
@@ -13,7 +15,7 @@ pub(crate) fn remember(uri: &str, typed: &str) {
     if uri.starts_with(FOLDER) && !typed.is_empty() {
         // Without its slash, a bare name would look like that of a dataset.
         let typed = if typed.contains('/') || typed.starts_with('.') { typed.to_owned() } else { format!("./{typed}") };
-        let mut all = TYPED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = TYPED.locked();
         all.push((uri.to_owned(), typed));
         all.sort_by_key(|(uri, _)| std::cmp::Reverse(uri.len()));
     }
@@ -22,7 +24,7 @@ pub(crate) fn remember(uri: &str, typed: &str) {
 /// `text` with the folders of the command line as the user has written them.
 #[must_use]
 pub fn as_typed(text: &str) -> String {
-    let all = TYPED.lock().unwrap_or_else(PoisonError::into_inner);
+    let all = TYPED.locked();
     all.iter().fold(text.to_owned(), |text, (uri, typed)| replace_path(&text, uri, typed))
 }
 

@@ -8,10 +8,11 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use fluvial_base::poison::Locked as _;
 use fluvial_raft::database::DATABASE_VFS;
 use rusqlite::{Connection, OpenFlags};
 
-use super::query::{CatalogSource, QueryError, lock};
+use super::query::{CatalogSource, QueryError};
 
 const PENDING: &str = "SELECT name, problem, unreachable_since FROM fv_row_storages s WHERE state = 'Unreachable' \
     AND EXISTS (SELECT 1 FROM fv_row_homes h WHERE h.storage = s.name AND h.state IN ('Ready', 'Incomplete', 'Damaged')) \
@@ -34,7 +35,7 @@ pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
 impl Outages {
     /// Lists the pending outages. Blocks the thread briefly.
     pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<PendingOutage>, QueryError> {
-        let (mut kept, generation) = (lock(&self.0), source.generation());
+        let (mut kept, generation) = (self.0.locked(), source.generation());
         let mut read = || {
             let connection = match kept.take() {
                 Some((known, connection)) if known == generation => connection,

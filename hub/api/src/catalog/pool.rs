@@ -3,7 +3,8 @@
 
 use std::sync::Mutex;
 
-use super::query::lock;
+use fluvial_base::poison::Locked as _;
+
 use super::restricted::{RestrictedConnection, Scope};
 
 /// The maximum number of idle connections. Each may hold a few megabytes of cached pages.
@@ -17,14 +18,14 @@ pub(super) struct Pool {
 
 impl Pool {
     pub(super) fn take(&self, scope: &Scope) -> Option<RestrictedConnection> {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.locked();
         idle.retain(|(known, _)| known.generation == scope.generation);
         let at = idle.iter().rposition(|(known, _)| known == scope)?;
         Some(idle.remove(at).1)
     }
 
     pub(super) fn put(&self, scope: Scope, connection: RestrictedConnection) {
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.locked();
         if idle.len() == MOST_IDLE {
             idle.remove(0);
         }

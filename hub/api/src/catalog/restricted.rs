@@ -3,8 +3,9 @@
 //! Invariant: the authorizer denies by default.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_hub_sql::dialect::{MAX_TRANSLATED_BYTES, Translation};
 use fluvial_hub_sql::functions;
 use fluvial_kinds::catalog::TABLES;
@@ -192,7 +193,7 @@ pub struct RestrictedConnection {
 }
 
 fn set<T>(cell: &Mutex<T>, value: T) {
-    *cell.lock().unwrap_or_else(PoisonError::into_inner) = value;
+    *cell.locked() = value;
 }
 
 impl RestrictedConnection {
@@ -213,7 +214,7 @@ impl RestrictedConnection {
         connection.pragma_update(None, "temp_store", "FILE")?;
         let deadline = Arc::new(Mutex::new(Deadline::passed()));
         let until = Arc::clone(&deadline);
-        let is_late = move || until.lock().unwrap_or_else(PoisonError::into_inner).has_passed();
+        let is_late = move || until.locked().has_passed();
         functions::register(&connection, &is_late)?;
         let files = index.map(|index| FileAccess::new(index, scope.row_filter.clone(), Arc::clone(&deadline)));
         if let Some(access) = &files {
@@ -238,7 +239,7 @@ impl RestrictedConnection {
         connection.authorizer(Some(move |context: AuthContext<'_>| match problem(&context, window.as_ref()) {
             None => Authorization::Allow,
             Some(what) => {
-                note.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(what);
+                note.locked().get_or_insert(what);
                 Authorization::Deny
             }
         }))?;
@@ -274,7 +275,7 @@ impl RestrictedConnection {
     #[must_use]
     pub fn explain(&self, sql: &str, error: rusqlite::Error, limits: &Limits) -> QueryError {
         let limit = |limit: String| QueryError::Limit { limit };
-        if let Some(what) = self.denied.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(what) = self.denied.locked().take() {
             return QueryError::Refused { what };
         }
         if matches!(error, rusqlite::Error::MultipleStatement) {
@@ -285,7 +286,7 @@ impl RestrictedConnection {
             rusqlite::Error::SqlInputError { msg, .. } => msg.clone(),
             other => other.to_string(),
         };
-        let is_for_space = self.deadline.lock().unwrap_or_else(PoisonError::into_inner).is_for_space();
+        let is_for_space = self.deadline.locked().is_for_space();
         match error.sqlite_error_code() {
             Some(ErrorCode::OperationInterrupted) if is_for_space => {
                 limit("the hub's disk is nearly full, and long statements keep it from freeing space".into())

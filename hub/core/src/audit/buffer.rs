@@ -1,9 +1,10 @@
 //! Audit entries for requests that changed nothing: buffered, coalesced and appended at a limited rate.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_base::audit::{Entry, EntryBuffer};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::Txn;
 use fluvial_raft::Store;
 use futures::future::BoxFuture;
@@ -77,7 +78,7 @@ impl AuditBuffer {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     /// Buffers an entry. It is written within seconds unless the hub is killed first.

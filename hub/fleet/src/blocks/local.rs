@@ -5,12 +5,13 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fluvial_blocks::BlockDatabase;
 use fluvial_model::manifest::BlockHash;
+use fluvial_model::poison::Locked as _;
 use fluvial_runtime::clock;
 
 /// Lifetime of the cache of complete subtrees. If a block below a cached block is lost unnoticed, an agent sends it
@@ -67,11 +68,11 @@ impl Local {
     }
 
     pub fn touched(&self) -> MutexGuard<'_, Option<Vec<BlockHash>>> {
-        self.touched.lock().unwrap_or_else(PoisonError::into_inner)
+        self.touched.locked()
     }
 
     fn complete(&self) -> MutexGuard<'_, CompleteSubtrees> {
-        let mut complete = self.complete.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut complete = self.complete.locked();
         let damage_count = self.database.damage_count();
         if complete.since.elapsed() > COMPLETE_CACHE_TTL
             || complete.blocks.len() > COMPLETE_CACHE_CAPACITY

@@ -1,10 +1,11 @@
 //! What readers and the repair task share about lost blocks, and the request for them to agents.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_model::manifest::BlockHash;
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1;
 use futures::StreamExt as _;
 use prost::Message as _;
@@ -25,10 +26,6 @@ pub(super) struct Repairs {
     last_cluster: Mutex<String>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Repairs {
     pub fn request(&self) {
         self.requested.notify_one();
@@ -39,14 +36,14 @@ impl Repairs {
     }
 
     pub fn lost(&self) -> MutexGuard<'_, Vec<String>> {
-        lock(&self.lost)
+        self.lost.locked()
     }
 
     /// Returns the answer of the first agent that has the first of these blocks. The caller must verify the others.
     pub async fn ask_agents(&self, agents: &Registry, hashes: &[BlockHash]) -> Vec<Bytes> {
         let names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
         let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::FindBlocks(v1::BlockNames { hashes: names })) };
-        let (mut clusters, last) = (agents.clusters(), lock(&self.last_cluster).clone());
+        let (mut clusters, last) = (agents.clusters(), self.last_cluster.locked().clone());
         clusters.sort_by_key(|cluster| *cluster != last);
         let ask = &ask;
         let call = |cluster: String| async move { (agents.ask(&cluster, ask.clone()).await, cluster) };
@@ -55,7 +52,7 @@ impl Repairs {
             while let Some((reply, cluster)) = replies.next().await {
                 let blocks = reply.ok().and_then(|reply| v1::Block::decode(reply.data).ok()).unwrap_or_default().more;
                 if blocks.first().map(|block| BlockHash::of(block)).as_ref() == hashes.first() {
-                    *lock(&self.last_cluster) = cluster;
+                    *self.last_cluster.locked() = cluster;
                     return blocks;
                 }
             }

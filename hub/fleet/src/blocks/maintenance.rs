@@ -11,12 +11,13 @@
 //! newer block refers to it.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use fluvial_hub_core::objects::{Objects, visit_all};
 use fluvial_model::kinds::{DataMigrate, Dataset};
 use fluvial_model::manifest::{BlockHash, Root};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::report::REPORTS;
 use fluvial_model::resource::Resource as _;
 use fluvial_raft::{Consistency, StoreError};
@@ -85,7 +86,7 @@ struct Dropped(Mutex<HashMap<BlockHash, SystemTime>>);
 
 impl Dropped {
     fn roots(&self) -> MutexGuard<'_, HashMap<BlockHash, SystemTime>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     fn note(&self, before: &[Root], after: &[Root], now: SystemTime) {

@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use fluvial_model::poison::Locked as _;
 
 /// The sustained rate is one attempt a second. That is useless for guessing 256 random bits, and does not delay
 /// legitimate joins.
@@ -23,7 +25,7 @@ pub(super) struct JoinRate {
 impl JoinRate {
     /// Takes a token from the address's bucket, or returns how long to wait.
     pub(super) fn take(&self, address: IpAddr, now: Instant) -> Result<(), Duration> {
-        let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut full_at = self.full_at.locked();
         if full_at.len() >= MAX_ADDRESSES {
             full_at.retain(|_, at| *at > now);
         }
@@ -40,7 +42,7 @@ impl JoinRate {
 
     /// Refunds an attempt that had a valid credential, because a hundred clusters may register from one address.
     pub(super) fn give_back(&self, address: IpAddr) {
-        if let Some(at) = self.full_at.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&address) {
+        if let Some(at) = self.full_at.locked().get_mut(&address) {
             *at = at.checked_sub(INTERVAL).unwrap_or(*at);
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fluvial_certs::Authority;
@@ -11,6 +11,7 @@ use fluvial_hub_core::objects::Objects;
 use fluvial_hub_core::vault::DataKey;
 use fluvial_model::backoff::Backoff;
 use fluvial_model::fleet::rotation::{HubKeyState, Rotation, SharedKey};
+use fluvial_model::poison::IgnorePoison as _;
 use fluvial_model::store::{Op, Txn};
 use fluvial_raft::Consistency;
 use futures::future::BoxFuture;
@@ -194,7 +195,7 @@ impl Follower {
         let other = if rotation.in_use() == rotation.next { &rotation.former } else { &rotation.next };
         if self.keys.data_key() != in_use {
             self.keys.data_dir.write_data_key(&in_use)?;
-            self.keys.data_key.write().unwrap_or_else(PoisonError::into_inner).clone_from(&in_use);
+            self.keys.data_key.write().ignore_poison().clone_from(&in_use);
         }
         let other = read(other).ok();
         let vault = &self.keys.vault;

@@ -2,11 +2,12 @@
 //! changes.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_certs::{Authority, Bundle, Due, Identity, KeyPair, Reloadable, SubjectAltName, Verified, due};
 use fluvial_hub_core::clock::SharedClock;
+use fluvial_model::poison::Locked as _;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 
@@ -109,7 +110,7 @@ impl OwnCertificate {
     }
 
     fn renewed_by(&self, jitter: f64) -> Result<(), RunError> {
-        let _guard = self.disk_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.disk_lock.locked();
         let subject = (&self.record, &self.more_names[..]);
         let bundle = usable(&self.data_dir, &self.keys.trust(), subject, self.clock.now(), self.lifetime, jitter)?;
         let current = self.credentials.current();

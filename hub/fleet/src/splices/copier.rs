@@ -4,9 +4,10 @@
 //! API ever queues behind it.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_runtime::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::runtime::{Builder, Runtime};
@@ -40,7 +41,7 @@ impl Pacer {
     /// Charges bytes that were just sent, and returns how long their connection must pause.
     fn charge(&self, bytes: usize) -> Duration {
         let now = Instant::now();
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.locked();
         *free_at = now.max(*free_at) + Duration::from_nanos(bytes as u64 * 1_000_000_000 / self.bytes_per_second);
         free_at.saturating_duration_since(now + BURST)
     }

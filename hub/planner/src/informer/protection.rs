@@ -1,9 +1,8 @@
 //! Applies the events that concern rules and the availability of copies, and decides what to enqueue for them.
 
-use std::sync::PoisonError;
-
 use fluvial_model::kinds::{CopyRule, Dataset, Storage};
 use fluvial_model::meta::ConditionStatus;
+use fluvial_model::poison::IgnorePoison as _;
 use fluvial_model::readiness::STALLED;
 use fluvial_model::routing::availability;
 use jiff::Timestamp;
@@ -76,7 +75,7 @@ impl InformerCache {
         if std::mem::replace(&mut self.steady_since, steady_since) != steady_since {
             self.work_queue.datasets(self.rules.unmet());
         }
-        let next = self.rule_queue.get_mut().unwrap_or_else(PoisonError::into_inner).next();
+        let next = self.rule_queue.get_mut().ignore_poison().next();
         self.work_queue.datasets(next);
     }
 }

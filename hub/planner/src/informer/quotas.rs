@@ -5,11 +5,12 @@
 //! have no reservations.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use fluvial_model::datasets::quota::Limit;
 use fluvial_model::datasets::quota::caches::Shares;
 use fluvial_model::kinds::{Quota, QuotaSpec};
+use fluvial_model::poison::Locked as _;
 
 use super::entry::Revisioned;
 use super::names::DatasetName;
@@ -80,6 +81,6 @@ impl Quotas {
     }
 
     pub(crate) fn caches(&self) -> MutexGuard<'_, BTreeMap<String, CacheShares>> {
-        self.caches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.caches.locked()
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::memory::Account;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::table::Table;
 use fluvial_macros::dyn_async;
 use secrecy::SecretString;
@@ -78,7 +79,7 @@ impl Server {
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<CancelKey, Entry>> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.locked()
     }
 
     pub(super) fn register(self: &Arc<Self>, user: &str) -> Result<Registration> {

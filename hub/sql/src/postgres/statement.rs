@@ -1,7 +1,8 @@
 //! A prepared statement and the types of its parameters and columns.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::poison::Locked as _;
 use jiff::tz::TimeZone;
 use pgwire::messages::extendedquery::Bind;
 use rusqlite::types::Value;
@@ -68,7 +69,7 @@ impl Statement {
     }
 
     pub fn described(&self) -> MutexGuard<'_, Described> {
-        self.described.lock().unwrap_or_else(PoisonError::into_inner)
+        self.described.locked()
     }
 
     pub fn decode(&self, bind: &Bind, zone: &TimeZone) -> Result<Vec<Value>> {

@@ -1,13 +1,14 @@
 //! Calls the REST API in the name of a request's caller, so that each write is authorized, admitted and audited like the
 //! caller's own.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, WARNING};
 use axum::http::{Extensions, Method, Request, StatusCode};
 use fluvial_model::access::ActionTarget;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::resource::KindInfo;
 use serde_json::Value;
 use tower::ServiceExt as _;
@@ -63,7 +64,7 @@ impl Api {
             return Err(ApiError::Refused { code: head.status, reason, message });
         }
         let quoted = head.headers.get_all(WARNING).iter().filter_map(|value| value.as_bytes().strip_prefix(b"299 - "));
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings = self.warnings.locked();
         for warning in quoted.filter_map(|text| serde_json::from_slice::<String>(text).ok()) {
             if !warnings.contains(&warning) {
                 warnings.push(warning);
@@ -74,7 +75,7 @@ impl Api {
 
     /// The warnings of the calls since the last time, each once.
     pub(super) fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut *self.warnings.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.warnings.locked())
     }
 }
 

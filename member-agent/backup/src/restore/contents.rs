@@ -4,9 +4,10 @@
 //! the copy need no cache of directories.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::poison::Locked as _;
 use fluvial_transfer::records::listing::{Listed, Listing};
 use fluvial_transfer::{BlockStore, TransferError};
 use rusqlite::{Connection, params};
@@ -54,7 +55,7 @@ impl Contents {
     }
 
     fn with_chunks<T>(&self, call: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, TransferError> {
-        call(&self.chunks.lock().unwrap_or_else(PoisonError::into_inner)).map_err(failed(&self.file))
+        call(&self.chunks.locked()).map_err(failed(&self.file))
     }
 
     /// Adds an entry. The listing has it after [`Self::flush`] at the latest.

@@ -2,9 +2,10 @@
 //!
 //! Index files are written along the way, so that the next attempt of an interrupted backup finds its packs.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_transfer::TransferError;
 use tokio::runtime::Handle;
 
@@ -71,12 +72,12 @@ impl PackWriter {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     fn wait_for_fewer_writes_than(&self, limit: usize) -> MutexGuard<'_, State> {
         let state = self.write_ended.wait_while(self.state(), |state| state.in_flight >= limit);
-        state.unwrap_or_else(PoisonError::into_inner)
+        state.ignore_poison()
     }
 
     /// Waits until a write may begin, and begins it. A failure stops the backup.

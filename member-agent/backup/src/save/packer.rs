@@ -1,8 +1,9 @@
 //! Stores blobs that the repository lacks: compresses and encrypts each on the caller's thread, and collects them in packs.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use fluvial_base::poison::Locked as _;
 use rustic_core::repofile::{BlobType, SnapshotSummary};
 use rustic_core::{DataId, Id, TreeId};
 use sha2::{Digest as _, Sha256};
@@ -44,10 +45,6 @@ struct NewBlobs {
     pack: Pack,
     bytes: u64,
     packed_bytes: u64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Packer {
@@ -95,11 +92,11 @@ impl Packer {
     }
 
     fn add(&self, blobs: &Mutex<NewBlobs>, kind: BlobType, id: Id, plain: &[u8]) -> Result<(), BackupError> {
-        if !lock(blobs).ids.insert(id) {
+        if !blobs.locked().ids.insert(id) {
             return Ok(());
         }
         let encoded = self.encode(plain).map_err(|message| self.failed(message))?;
-        let mut blobs = lock(blobs);
+        let mut blobs = blobs.locked();
         blobs.bytes += plain.len() as u64;
         blobs.packed_bytes += encoded.bytes.len() as u64;
         blobs.pack.push(kind, id, encoded);
@@ -128,10 +125,10 @@ impl Packer {
 
     fn compress(&self, plain: &[u8]) -> std::io::Result<Option<Vec<u8>>> {
         let Some(level) = self.compression else { return Ok(None) };
-        let idle = lock(&self.compressors).pop();
+        let idle = self.compressors.locked().pop();
         let mut compressor = idle.map_or_else(|| Compressor::new(level), Ok)?;
         let compressed = compressor.compress(plain)?;
-        lock(&self.compressors).push(compressor);
+        self.compressors.locked().push(compressor);
         Ok(Some(compressed))
     }
 
@@ -149,7 +146,7 @@ impl Packer {
 
     /// Writes what has been added, and adds its sizes to `summary`. Succeeds only if every blob is durable and indexed.
     pub(super) fn close(&self, summary: &mut SnapshotSummary) -> Result<(), BackupError> {
-        let [data, trees] = [&self.data, &self.trees].map(|blobs| std::mem::take(&mut *lock(blobs)));
+        let [data, trees] = [&self.data, &self.trees].map(|blobs| std::mem::take(&mut *blobs.locked()));
         summary.data_blobs = data.ids.len() as u64;
         summary.tree_blobs = trees.ids.len() as u64;
         summary.data_added_files = data.bytes;

@@ -1,8 +1,9 @@
 //! What the header of one file tells, and the limits on headers.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use fluvial_base::contents::{Column, Dialect};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::text::number;
 
 use crate::error::Unread;
@@ -86,5 +87,5 @@ pub(super) fn check_length(what: &str, length: u64, file_size: u64) -> Result<()
 /// decoding to one processor.
 pub(crate) fn exclusively() -> MutexGuard<'static, ()> {
     static DECODING: Mutex<()> = Mutex::new(());
-    DECODING.lock().unwrap_or_else(PoisonError::into_inner)
+    DECODING.locked()
 }

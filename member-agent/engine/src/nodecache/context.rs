@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use fluvial_runtime::failover::Health;
 use fluvial_transfer::records::listing::OpenMount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -63,7 +64,7 @@ pub(super) struct FetchContext {
 
 impl FetchContext {
     pub(super) fn mounts(&self) -> MutexGuard<'_, HashMap<String, Vec<Arc<Sources>>>> {
-        self.mounts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.mounts.locked()
     }
 
     /// Whether other nodes may request fetched data.

@@ -4,8 +4,10 @@
 //! A checkpoint first captures the present parts, then syncs the tier, then writes the index unless it was invalidated
 //! meanwhile. Parts that arrive after the capture go into the next checkpoint.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use fluvial_base::poison::Locked as _;
 
 use super::blocking::blocking;
 use super::index::Unfinished;
@@ -18,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the task, if it has not been started.
 pub(super) fn begin(shared: &Arc<Shared>) {
-    let mut task = shared.maintenance.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut task = shared.maintenance.0.locked();
     if task.is_some() {
         return;
     }
@@ -47,7 +49,7 @@ pub(super) fn begin(shared: &Arc<Shared>) {
 
 /// Waits for the cancelled task to end.
 pub(super) async fn end(shared: &Shared) {
-    let task = shared.maintenance.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let task = shared.maintenance.0.locked().take();
     if let Some(task) = task
         && let Err(error) = task.await
     {

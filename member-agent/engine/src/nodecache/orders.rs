@@ -1,7 +1,9 @@
 //! The access orders of prepared datasets, in memory.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use fluvial_base::poison::Locked as _;
 
 use super::access_order::AccessOrder;
 use super::index::Index;
@@ -13,7 +15,7 @@ pub(super) struct AccessOrders(Mutex<HashMap<String, AccessOrder>>);
 
 impl AccessOrders {
     pub(super) fn all(&self) -> MutexGuard<'_, HashMap<String, AccessOrder>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Updates a dataset's order for a newly prepared version, loading it from the index if needed.

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use fluvial_runtime::failover::{Health, first_success};
 use fluvial_transfer::backend::{Found, Reader, Tag};
 use fluvial_transfer::{TransferError, read_digest};
@@ -213,7 +214,7 @@ impl Origin {
     }
 
     fn deliveries(&self) -> MutexGuard<'_, Deliveries> {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deliveries.locked()
     }
 
     fn record_delivery(&self, tag: Option<&Tag>, data: &Bytes) {
@@ -223,7 +224,7 @@ impl Origin {
     }
 
     fn known_places(&self) -> MutexGuard<'_, Vec<Arc<Place>>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.places.locked()
     }
 
     /// The places to read from, in the order that a new open of the file would use. If the place that last delivered

@@ -10,8 +10,9 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 /// Available memory is divided by this to give the budget.
@@ -57,10 +58,10 @@ impl Budget {
 
     /// Reserves budget for a whole file, if it fits, and waits for a read permit.
     fn take(&self, bytes: u64) -> Option<Permit<'_>> {
-        let mut state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.locked();
         state.left = state.left.checked_sub(bytes)?;
         while state.reading >= READERS {
-            state = self.0.released.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.0.released.wait(state).ignore_poison();
         }
         state.reading += 1;
         Some(Permit(&self.0))
@@ -71,7 +72,7 @@ struct Permit<'a>(&'a Shared);
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner).reading -= 1;
+        self.0.state.locked().reading -= 1;
         self.0.released.notify_one();
     }
 }

@@ -14,11 +14,12 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::cache::range_end;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::blocking::blocking;
@@ -207,7 +208,7 @@ impl Partial {
     }
 
     fn parts(&self) -> MutexGuard<'_, Parts> {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.parts.locked()
     }
 
     /// The key of the tier that holds the file.
@@ -320,7 +321,7 @@ impl Partial {
     }
 
     fn reservation(&self) -> MutexGuard<'_, Option<Reservation>> {
-        self.reservation.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reservation.locked()
     }
 
     async fn fetch(
@@ -538,7 +539,7 @@ impl Drop for Claim {
 
 impl Drop for Partial {
     fn drop(&mut self) {
-        let reservation = self.reservation.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let reservation = self.reservation.get_mut().ignore_poison().take();
         let mut parts = self.parts();
         let file = self.unfinished(&parts);
         // If the download is not suspended here, dropping the reservation releases its space.
@@ -587,7 +588,7 @@ pub(super) struct Partials {
 
 impl Partials {
     fn by_object(&self) -> MutexGuard<'_, HashMap<String, Weak<Partial>>> {
-        self.by_object.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_object.locked()
     }
 
     /// Returns an object's active download, or starts one with `create`.
@@ -600,7 +601,7 @@ impl Partials {
         let is_suspending =
             |all: &mut HashMap<_, Weak<Partial>>| all.get(object).is_some_and(|one| one.strong_count() == 0);
         let waited = self.suspend_finished.wait_timeout_while(self.by_object(), SUSPEND_TIMEOUT, is_suspending);
-        let (mut by_object, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut by_object, _) = waited.ignore_poison();
         if let Some(partial) = by_object.get(object).and_then(Weak::upgrade) {
             return Ok(Some(partial));
         }

@@ -4,9 +4,10 @@
 //! protected. A restarted load skips what is already cached.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use fluvial_base::poison::Locked as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 
@@ -267,13 +268,13 @@ impl Run {
     }
 
     fn track(&self, partial: &Arc<Partial>) {
-        let mut all = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.in_flight.locked();
         all.retain(|known| known.strong_count() > 0);
         all.push(Arc::downgrade(partial));
     }
 
     fn bytes_in_flight(&self) -> u64 {
-        let all = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.in_flight.locked();
         let partials: Vec<_> = all.iter().filter_map(Weak::upgrade).collect();
         drop(all);
         partials.iter().map(|partial| partial.present_bytes()).sum()

@@ -8,11 +8,12 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 
 use fluvial_base::cache::MediumUsage;
+use fluvial_base::poison::Locked as _;
 use tokio::sync::watch;
 
 use super::checksums::Checksums;
@@ -205,7 +206,7 @@ impl Store {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
         // Poisoning is harmless: SQLite rolls back the unfinished transaction.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.locked()
     }
 
     /// Skips a tier for a while after a file system error.

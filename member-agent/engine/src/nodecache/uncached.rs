@@ -6,9 +6,10 @@
 //! its piece was already dropped. Between seeks no piece is fetched twice, however the kernel orders its reads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
@@ -81,7 +82,7 @@ impl Direct {
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+        self.window.locked()
     }
 
     /// Records a read up to `end`, and returns whether the access is sequential.

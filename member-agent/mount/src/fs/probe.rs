@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 use std::fs::File;
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fuser::INodeNo;
 
 use super::{DatasetFs, Mode, Shared};
@@ -35,7 +36,7 @@ impl Probe {
     /// Releases files that have been closed for a while, and tells the agent about direct opens. Call periodically.
     pub async fn sweep(&self) {
         self.0.opens().sweep(Instant::now());
-        let opens = std::mem::take(&mut *self.0.direct_opens.lock().unwrap_or_else(PoisonError::into_inner));
+        let opens = std::mem::take(&mut *self.0.direct_opens.locked());
         for open in &opens {
             self.0.opens().pin_or_release(open.inode, || self.0.files.keep(open.root, open.path.clone()));
         }
@@ -59,7 +60,7 @@ impl Probe {
     /// The parent directory and name of each open file. The kernel keeps the names of open files when it invalidates
     /// the other names.
     pub(crate) fn open_names(&self) -> Vec<(INodeNo, String)> {
-        let handles = self.0.handles.read().unwrap_or_else(PoisonError::into_inner);
+        let handles = self.0.handles.read().ignore_poison();
         let inodes: HashSet<u64> = handles.values().map(|open| open.inode).collect();
         drop(handles);
         let named = |ino: u64| {
@@ -73,6 +74,6 @@ impl Probe {
     /// The number of open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
-        self.0.handles.read().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.handles.read().ignore_poison().len()
     }
 }

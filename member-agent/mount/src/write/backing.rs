@@ -5,8 +5,9 @@
 //! this process.
 
 use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use fluvial_base::poison::Locked as _;
 use fuser::BackingId;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
@@ -49,7 +50,7 @@ impl Registrar {
     }
 
     pub(super) fn passthrough(&self) -> MutexGuard<'_, Passthrough> {
-        self.passthrough.lock().unwrap_or_else(PoisonError::into_inner)
+        self.passthrough.locked()
     }
 
     /// Registers a file for passthrough. Returns `None` if the kernel refuses, or if programs could then no longer map

@@ -2,12 +2,13 @@
 //! that were seen there.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_base::backoff::Backoff;
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::owner::Owner;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::Found;
 use fluvial_transfer::backend::objects::Objects;
@@ -56,11 +57,11 @@ impl Bucket {
     }
 
     pub fn set_store(&self, store: Objects) {
-        *self.store.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(store);
+        *self.store.write().ignore_poison() = Arc::new(store);
     }
 
     pub fn store(&self) -> Arc<Objects> {
-        self.store.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.store.read().ignore_poison().clone()
     }
 
     /// Blocks until a call to the store completes. During an outage, the call is repeated for [`SOURCE_TIMEOUT`].
@@ -91,13 +92,13 @@ impl Bucket {
 
     /// What the store said about a path a moment ago.
     pub fn seen(&self, path: &RelativePath) -> Option<Found> {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.locked();
         seen.get(path).filter(|(asked, _)| asked.elapsed() < ATTR_CACHE_TTL)?.1.clone()
     }
 
     /// Remembers the answer to a request that was sent at `asked`, unless something newer is known.
     pub fn remember(&self, path: &RelativePath, asked: Instant, found: Option<Found>) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.locked();
         if seen.peek(path).is_none_or(|(known, _)| *known <= asked) {
             seen.insert(path.clone(), (asked, found));
         }

@@ -8,12 +8,13 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
+use fluvial_base::poison::Locked as _;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, INodeNo, InitFlags, IoctlFlags,
     KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
@@ -482,7 +483,7 @@ impl Filesystem for WritableFs {
             let listed = shared.listed(ino, fh, offset);
             let Some(mut reply) = reply.take() else {
                 // The handle may have been released meanwhile.
-                shared.directories.lock().unwrap_or_else(PoisonError::into_inner).remove(&fh.0);
+                shared.directories.locked().remove(&fh.0);
                 return;
             };
             match listed {
@@ -496,7 +497,7 @@ impl Filesystem for WritableFs {
     }
 
     fn releasedir(&self, _req: &Request, _ino: INodeNo, fh: FileHandle, _flags: OpenFlags, reply: ReplyEmpty) {
-        self.shared.directories.lock().unwrap_or_else(PoisonError::into_inner).remove(&fh.0);
+        self.shared.directories.locked().remove(&fh.0);
         reply.ok();
     }
 

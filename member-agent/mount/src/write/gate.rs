@@ -4,9 +4,10 @@
 //! has waited too long fails, because the dataset may have another source by then.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use nix::libc;
 use tokio::sync::watch;
 
@@ -52,7 +53,7 @@ impl Drop for Permit {
 
 impl Gate {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     fn update(&self, change: impl FnOnce(&mut State)) {
@@ -85,10 +86,10 @@ impl Gate {
         let mut state = self.state();
         if effect == Effect::OpensForWriting {
             let waited = self.released.wait_timeout_while(state, DRAIN_TIMEOUT, |state| state.hold.is_some());
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = waited.ignore_poison().0;
         }
         let waited = self.released.wait_timeout_while(state, timeout, |state| state.hold.is_some() && state.files == 0);
-        let (mut state, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (mut state, wait) = waited.ignore_poison();
         if wait.timed_out() {
             return Err(errno(libc::ETIMEDOUT));
         }

@@ -5,11 +5,12 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 use std::time::{Duration, SystemTime};
 
 use fluvial_base::manifest::RelativePath;
 use fluvial_base::manifest::path::MAX_COMPONENT_BYTES;
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fuser::{
     Errno, FileAttr, FileHandle, FileType, FopenFlags, Generation, INodeNo, Notifier, OpenAccMode, OpenFlags,
     ReplyDirectory, Request, TimeOrNow,
@@ -86,7 +87,7 @@ impl WritableFsProbe {
     /// The number of open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
-        self.0.written.lock().unwrap_or_else(PoisonError::into_inner).len()
+        self.0.written.locked().len()
     }
 
     pub(crate) fn has_passthrough_files(&self) -> bool {
@@ -108,7 +109,7 @@ impl WritableFsProbe {
 
     /// Switches to new write targets.
     pub fn replace(&self, targets: WriteTargets) {
-        *self.0.targets.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(targets);
+        *self.0.targets.write().ignore_poison() = Arc::new(targets);
     }
 
     /// Sets the notifier for invalidating kernel entries.
@@ -152,15 +153,15 @@ impl Shared {
     }
 
     pub(super) fn targets(&self) -> Arc<WriteTargets> {
-        self.targets.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.targets.read().ignore_poison().clone()
     }
 
     pub(super) fn nodes(&self) -> MutexGuard<'_, Nodes> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.locked()
     }
 
     fn written(&self) -> MutexGuard<'_, HashMap<u64, Option<bool>>> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.locked()
     }
 
     /// Runs `call` with the paths that `resolve` finds, while they are locked.
@@ -428,7 +429,7 @@ impl Shared {
     }
 
     pub(super) fn listed(&self, ino: INodeNo, fh: FileHandle, offset: u64) -> Done<Arc<Vec<Listed>>> {
-        let directories = || self.directories.lock().unwrap_or_else(PoisonError::into_inner);
+        let directories = || self.directories.locked();
         // Offset 0 refreshes the listing.
         if offset > 0
             && let Some(listed) = directories().get(&fh.0)

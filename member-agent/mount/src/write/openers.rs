@@ -4,8 +4,9 @@
 //! it has inherited, and `mmap` in Python keeps a duplicate. Storing the file then would replace a good one by a part.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use fluvial_base::poison::Locked as _;
 use nix::libc;
 
 /// The inode and the opening thread of each handle that can write.
@@ -14,7 +15,7 @@ pub(super) struct Openers(Mutex<HashMap<u64, (u64, u32)>>);
 
 impl Openers {
     fn all(&self) -> MutexGuard<'_, HashMap<u64, (u64, u32)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub fn add(&self, handle: u64, inode: u64, thread: u32) {

@@ -5,9 +5,10 @@
 //! paths never wait for each other, however slow the write target is.
 
 use std::collections::BTreeMap;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::poison::Locked as _;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lock {
@@ -47,7 +48,7 @@ pub(super) struct Guard<'a> {
 
 impl PathLocks {
     fn claims(&self) -> MutexGuard<'_, BTreeMap<u64, Claim>> {
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claims.locked()
     }
 
     /// Blocks until all earlier requests that conflict with this one have ended.

@@ -5,7 +5,9 @@
 //! each. Other reads still run in parallel.
 
 use std::ops::Range;
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::{Condvar, Mutex};
+
+use fluvial_base::poison::Locked as _;
 
 /// The reads of one open file that are waiting or running.
 #[derive(Default)]
@@ -17,14 +19,14 @@ pub(super) struct ReadOrder {
 impl ReadOrder {
     /// Runs `read` once no read in flight ends where `range` starts.
     pub(super) fn run<T>(&self, range: Range<u64>, read: impl FnOnce() -> T) -> T {
-        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_flight = self.in_flight.locked();
         in_flight.push(range.clone());
         let precedes = |other: &Range<u64>| other.end == range.start && !other.is_empty();
         drop(self.finished.wait_while(in_flight, |all| all.iter().any(precedes)));
 
         let result = read();
 
-        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_flight = self.in_flight.locked();
         if let Some(index) = in_flight.iter().position(|other| *other == range) {
             in_flight.swap_remove(index);
         }

@@ -14,10 +14,11 @@ mod rename;
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Instant, SystemTime};
 
 use fluvial_base::manifest::{Entry, File as FileEntry, RelativePath};
+use fluvial_base::poison::Locked as _;
 use fluvial_transfer::backend::objects::Objects;
 use fluvial_transfer::backend::objects::live::{Level, MAX_SERVER_SIDE_COPY_BYTES};
 use fluvial_transfer::backend::{Found, Reader, StorageBackend, Tag};
@@ -106,7 +107,7 @@ impl S3Target {
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<RelativePath, Weak<Staged>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.locked()
     }
 
     /// The open file at a path. One whose write has failed no longer counts, so the path shows the stored object again.
@@ -130,7 +131,7 @@ impl S3Target {
     /// Records that an entry has been added or removed.
     fn changed_entry(&self, path: &RelativePath) {
         self.bucket.forget(path);
-        let mut times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.times.locked();
         if times.changed.len() >= MAX_DIRECTORY_TIMES {
             *times = DirectoryTimes { changed: HashMap::new(), otherwise: SystemTime::now() };
         }
@@ -187,7 +188,7 @@ impl S3Target {
         let (kind, size, mode, modified) = match &found.entry {
             Entry::File(file) => (Kind::File, file.size, file.mode, system_time(file.mtime_ns)),
             Entry::Directory { mode } => {
-                let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+                let times = self.times.locked();
                 (Kind::Directory, 0, *mode, times.changed.get(&found.path).copied().unwrap_or(times.otherwise))
             }
             Entry::Symlink { target } => (Kind::Link, target.len() as u64, LINK_MODE, self.since),

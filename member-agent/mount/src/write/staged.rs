@@ -31,11 +31,12 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{File as FileEntry, RelativePath};
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_transfer::backend::objects::live::MAX_SERVER_SIDE_COPY_BYTES;
 use fluvial_transfer::backend::{Reader, Tag};
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -166,16 +167,16 @@ impl Staged {
     }
 
     fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+        self.content.locked()
     }
 
     fn content_once(&self, is_ready: impl Fn(&Content) -> bool) -> MutexGuard<'_, Content> {
-        self.settled.wait_while(self.content(), |content| !is_ready(content)).unwrap_or_else(PoisonError::into_inner)
+        self.settled.wait_while(self.content(), |content| !is_ready(content)).ignore_poison()
     }
 
     /// Waits for the running write or upload, and keeps others from starting.
     pub(super) fn hold(&self) -> Held<'_> {
-        Held { staged: self, _changing: self.changing.lock().unwrap_or_else(PoisonError::into_inner) }
+        Held { staged: self, _changing: self.changing.locked() }
     }
 
     /// The object that the file equals. `None` if it has local changes, which take precedence over the store.

@@ -8,8 +8,9 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
+use fluvial_base::poison::Locked as _;
 use nix::libc;
 use serde::{Deserialize, Serialize};
 
@@ -104,7 +105,7 @@ impl Staging {
 
     /// Makes a file's data a candidate for eviction.
     pub fn register(&self, file: &Arc<dyn Evictable>) {
-        let mut files = self.0.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.0.files.locked();
         files.retain(|file| file.strong_count() > 0);
         files.push(Arc::downgrade(file));
     }
@@ -113,7 +114,7 @@ impl Staging {
     /// of any file's state.
     #[must_use]
     pub fn evict(&self) -> bool {
-        let files = self.0.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let files = self.0.files.locked().clone();
         let freed = files.iter().filter_map(Weak::upgrade).map(|file| file.evict()).find(|bytes| *bytes > 0);
         freed.inspect(|bytes| self.release(*bytes)).is_some()
     }

@@ -1,12 +1,13 @@
 //! The uploads that are under way. Each is a task that puts its chunks in order, and cleans up if its writer goes away.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_model::datasets::writes::{CHUNKS_IN_FLIGHT, NewFile};
 use fluvial_model::manifest::RelativePath;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -37,7 +38,7 @@ impl Default for Uploads {
 
 impl Uploads {
     fn open(&self) -> MutexGuard<'_, HashMap<String, mpsc::Sender<Chunk>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.locked()
     }
 
     /// Starts an upload. It replaces any earlier upload with the same key.

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_model::engines::{Access, Role, Usage};
+use fluvial_model::poison::Locked as _;
 use fluvial_mount::write::spec::{HIDDEN_NAME, MOUNTED_DEVICES, WriteTargetSpec};
 use fluvial_mount::{device, placeholder};
 use tokio::sync::watch;
@@ -124,14 +125,14 @@ impl Engines {
 
     /// Adds to the number of exits of an engine's components. Adding zero makes the engine's metric appear.
     pub fn count_restarts(&self, engine: &str, count: u32) {
-        let mut restarts = self.restarts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut restarts = self.restarts.locked();
         *restarts.entry(engine.to_owned()).or_default() += u64::from(count);
     }
 
     /// The exits since this agent started, by engine.
     #[must_use]
     pub fn restarts(&self) -> BTreeMap<String, u64> {
-        self.restarts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.restarts.locked().clone()
     }
 
     /// The names of the enabled engines.
@@ -152,7 +153,7 @@ impl Engines {
     }
 
     fn instances(&self) -> MutexGuard<'_, HashMap<String, Arc<Instance>>> {
-        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+        self.instances.locked()
     }
 
     pub(super) fn instance(&self, uid: &str) -> Arc<Instance> {

@@ -16,7 +16,7 @@ mod uninstall;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_macros::dyn_async;
@@ -25,6 +25,7 @@ use fluvial_model::engines::EngineWork;
 use fluvial_model::kinds::cluster::ControlPlane;
 use fluvial_model::kinds::{DataMigrate, Dataset, SecretKeySelector};
 use fluvial_model::operations::migration::external;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{Endpoint, MigrateWork, Work};
 use fluvial_model::protocol::report::{Problem, Report};
 use fluvial_model::reason::Reason;
@@ -444,11 +445,11 @@ impl Kubernetes {
     }
 
     fn remembered(&self) -> std::sync::MutexGuard<'_, SecretCache> {
-        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.remembered.locked()
     }
 
     fn fluid_statuses(&self) -> std::sync::MutexGuard<'_, HashMap<NamespacedName, FluidStatus>> {
-        self.fluid_statuses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fluid_statuses.locked()
     }
 
     /// The uid of the namespace `kube-system`, which lasts as long as the cluster. Empty if the agent may not read it.

@@ -4,13 +4,14 @@
 //! The load continues between the kubelet's retries, whose errors show its progress in the pod's events. Data that
 //! cannot be loaded does not block the pod and is read on demand.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use fluvial_engine::{EngineError, PrefetchProgress, PrefetchRequest};
 use fluvial_model::causes::chain;
 use fluvial_model::display::human_bytes;
 use fluvial_model::kinds::LoadTier;
 use fluvial_model::manifest::Root;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, DatasetKey};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use super::{Error, RETRY_DELAY, Volumes};
 
 impl Volumes {
     fn loads(&self) -> MutexGuard<'_, Loads> {
-        self.shared.loads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.loads.locked()
     }
 
     /// Waits for the dataset to load, if it must be loaded before pods start.

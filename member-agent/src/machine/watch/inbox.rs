@@ -1,8 +1,9 @@
 //! Hands changed paths to the task that reports them. Adding never waits, and memory is bounded.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::watch::Batches;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -24,7 +25,7 @@ impl Default for Inbox {
 
 impl Inbox {
     fn batches(&self) -> MutexGuard<'_, Batches> {
-        self.batches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.batches.locked()
     }
 
     /// See [`Batches::add`].

@@ -4,9 +4,10 @@
 //! this process that read the same queue with the same identity. A message that concerns none of them is left in the
 //! queue for other agents. In a FIFO queue it is deleted anyway, because it would hold up the later messages.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use fluvial_model::datasets::notification::{changed_objects, paths_in};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Endpoint;
 use fluvial_transfer::access::sqs::{Message, Queue, QueueError};
 
@@ -24,7 +25,7 @@ pub(crate) struct Subscriber {
 
 fn subscribers() -> MutexGuard<'static, Vec<Weak<Subscriber>>> {
     static ALL: Mutex<Vec<Weak<Subscriber>>> = Mutex::new(Vec::new());
-    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+    ALL.locked()
 }
 
 impl Subscriber {

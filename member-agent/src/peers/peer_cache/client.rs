@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -11,6 +11,7 @@ use fluvial_certs::tls::ALPN_H2;
 use fluvial_engine::{FromPeer, Peers, SharedRange};
 use fluvial_macros::dyn_async;
 use fluvial_model::caching::peer_cache::{self, Node};
+use fluvial_model::poison::Locked as _;
 use fluvial_operator::machines::UNTAINTED;
 use fluvial_proto::clients::ShareServiceClient;
 use fluvial_proto::transport::Connector;
@@ -59,7 +60,7 @@ impl Sharing {
     }
 
     fn known(&self) -> MutexGuard<'_, PeerConnections> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.locked()
     }
 
     /// Excludes a node for `time`, never shortening an existing exclusion.

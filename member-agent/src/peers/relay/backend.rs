@@ -1,7 +1,7 @@
 //! The client side of a relay: a source read through another agent.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -9,6 +9,7 @@ use fluvial_macros::dyn_async;
 use fluvial_model::backends::{self, Capabilities};
 use fluvial_model::file_report::ReportedFile;
 use fluvial_model::manifest::{DIRECTORY_MODE, Digest, Entry, File, RelativePath};
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1;
 use fluvial_transfer::TransferError;
 use fluvial_transfer::backend::limited::Rate;
@@ -374,7 +375,7 @@ impl Source for RelayBackend {
         self.connections.open_all();
         let root = RelativePath::root();
         let prefer_tags = detail == Detail::Tags;
-        self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.listed_modes.locked().clear();
         let request = v1::RelayListRequest {
             operation: self.operation.clone(),
             source: self.source,
@@ -393,7 +394,7 @@ impl Source for RelayBackend {
                     && mode != DIRECTORY_MODE
                     && self.is_object_store()
                 {
-                    self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).insert(entry.path.clone(), mode);
+                    self.listed_modes.locked().insert(entry.path.clone(), mode);
                 }
                 if found.send(entry).await.is_err() {
                     return Ok(());
@@ -413,7 +414,7 @@ impl Source for RelayBackend {
             Err(error) if error.is_transient() => Err(error),
             // Other errors are not passed on: not every source has directories, and a source that cannot be read at all
             // fails in its listing.
-            _ => Ok(self.listed_modes.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied()),
+            _ => Ok(self.listed_modes.locked().get(path).copied()),
         }
     }
 

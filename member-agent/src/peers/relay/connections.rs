@@ -6,10 +6,11 @@
 //! reverse connection.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use fluvial_model::backoff::Backoff;
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::clients::RelayServiceClient;
 use fluvial_proto::v1;
 use fluvial_transfer::backend::limited::{Limit, Rate};
@@ -39,7 +40,7 @@ struct Open {
 
 impl Open {
     fn clients(&self) -> MutexGuard<'_, Vec<Arc<RelayServiceClient>>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clients.locked()
     }
 
     fn add(&self, client: RelayServiceClient) {
@@ -131,7 +132,7 @@ impl Connections {
     /// Opens the additional connections in the background, so that they are ready when the listing ends. Later calls do
     /// nothing.
     pub(super) fn open_all(self: &Arc<Self>) {
-        let further = std::mem::take(&mut *self.further.lock().unwrap_or_else(PoisonError::into_inner));
+        let further = std::mem::take(&mut *self.further.locked());
         if further.is_empty() {
             return;
         }
@@ -170,7 +171,7 @@ impl Connections {
     /// Makes a small call on each connection if that is due, and returns when it is due again. A serving agent that
     /// hears nothing sends a ping, and on a slow line it would give up before that ping has got past its own data.
     fn send_heartbeats(&self) -> Instant {
-        let mut due = self.next_heartbeat.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.next_heartbeat.locked();
         if *due <= Instant::now() {
             *due = Instant::now() + HEARTBEAT_INTERVAL;
             for client in self.open.clients().iter().filter(|_| self.serves_batches.get() == Some(&true)) {

@@ -10,10 +10,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_certs::listen::reverse;
+use fluvial_model::poison::Locked as _;
 use tokio::io::DuplexStream;
 use tokio::sync::{oneshot, watch};
 
@@ -74,7 +75,7 @@ impl ReverseConnections {
     }
 
     fn all(&self) -> MutexGuard<'_, Waiters> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.locked()
     }
 
     /// Waits until the agent of `cluster` dials for `operation`.
@@ -109,7 +110,7 @@ impl ReverseConnections {
     }
 
     pub(super) fn direct_line(&self, cluster: &str) -> Line {
-        let mut lines = self.direct_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.direct_lines.locked();
         lines.entry(cluster.to_owned()).or_insert_with(Line::new).clone()
     }
 

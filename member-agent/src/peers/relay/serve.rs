@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use fluvial_certs::Identity;
 use fluvial_certs::listen::Peer;
 use fluvial_model::manifest::{Entry, RelativePath};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::SHARED_CONNECTIONS;
 use fluvial_proto::services::ResponseStream;
 use fluvial_proto::v1;
@@ -154,7 +155,7 @@ impl Relays {
     }
 
     fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Serving>>> {
-        self.serving.lock().unwrap_or_else(PoisonError::into_inner)
+        self.serving.locked()
     }
 
     /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.

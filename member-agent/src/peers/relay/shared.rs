@@ -2,7 +2,9 @@
 //! Placement may select thousands of datasets, so a relay cannot have connections of its own.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+
+use fluvial_model::poison::Locked as _;
 
 /// One value for each cluster and name of connections, which lives as long as any relay uses it.
 pub(crate) struct Shared<T>(Mutex<HashMap<(String, String), Weak<T>>>);
@@ -21,7 +23,7 @@ impl<T> Shared<T> {
         name: &str,
         create: impl FnOnce() -> Result<Arc<T>, E>,
     ) -> Result<Arc<T>, E> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.locked();
         let key = (cluster.to_owned(), name.to_owned());
         if let Some(value) = all.get(&key).and_then(Weak::upgrade) {
             return Ok(value);

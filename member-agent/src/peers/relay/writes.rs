@@ -1,9 +1,10 @@
 //! The calls with which a cluster's agent writes to a claim, and how the pod that mounts the claim carries them out.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fluvial_model::manifest::{File, RelativePath};
+use fluvial_model::poison::Locked as _;
 use fluvial_proto::v1;
 use fluvial_transfer::backend::owners::{OwnerChange, Owners, Ownership};
 use fluvial_transfer::backend::{Attributes, StorageBackend, Tag, Written};
@@ -71,7 +72,7 @@ pub(super) struct Receiving {
 
 impl Receiving {
     pub(super) fn backend(&self, folder: &Path) -> Result<Arc<dyn StorageBackend>, Status> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.locked();
         if let Some(backend) = &*open {
             return Ok(backend.clone());
         }
@@ -89,8 +90,7 @@ impl Receiving {
             .map_err(|error| Status::invalid_argument(format!("the call cannot be read: {error}")))?;
         // A new pass gets a new backend. Keep the old one alive until the new one is open, so that the two share the
         // record of unfinished calls.
-        let _earlier =
-            self.open.lock().unwrap_or_else(PoisonError::into_inner).take_if(|_| matches!(call, Call::Start));
+        let _earlier = self.open.locked().take_if(|_| matches!(call, Call::Start));
         carry_out(&*self.backend(folder)?, call, request).await
     }
 }

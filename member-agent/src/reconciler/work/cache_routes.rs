@@ -3,11 +3,12 @@
 //! Only the cluster's agent connects to other clusters. It passes each relay on to its nodes under the same name.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_model::backoff::Backoff;
 use fluvial_model::causes::chain;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, RelayedSource, RelayedSources};
 use fluvial_model::protocol::report::{CacheReport, Reach, Report};
 use fluvial_model::reason::Reason;
@@ -72,7 +73,7 @@ impl CacheRoutes {
     }
 
     fn running(&self) -> MutexGuard<'_, HashMap<String, Running>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.locked()
     }
 
     /// Opens the sources of a relay, without connecting yet.

@@ -1,12 +1,13 @@
 //! The dataset versions of a cache assignment. A version that cannot be read or filled does not hold up the others.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use fluvial_engine::{CacheRequest, EngineError, Fallback, Loaded};
 use fluvial_model::backoff::Backoff;
 use fluvial_model::manifest::RelativePath;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{CacheWork, Endpoint, PinnedVersion, Work, place_id, write_probe_id};
 use fluvial_model::protocol::report::{CachePhase, CacheReport, Problem};
 use fluvial_model::reason::Reason;
@@ -37,7 +38,7 @@ pub(super) fn lack_of_space(loaded: Loaded) -> Option<Problem> {
 
 impl CacheTasks {
     pub(super) fn version_problems(&self) -> MutexGuard<'_, HashMap<String, HashMap<String, Problem>>> {
-        self.version_problems.lock().unwrap_or_else(PoisonError::into_inner)
+        self.version_problems.locked()
     }
 
     /// Prepares all versions of the assignment in the engine. Returns the request for the main version, and the

@@ -5,12 +5,13 @@
 //! inspection ends when the hub stops it or stops polling.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_model::backoff::Backoff;
 use fluvial_model::locations::probed::Checks;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::Work;
 use fluvial_model::protocol::inspection::Inspection;
 use fluvial_model::protocol::report::{Problem, Report};
@@ -57,7 +58,7 @@ impl Inspections {
     }
 
     fn running(&self) -> MutexGuard<'_, HashMap<String, Arc<Running>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.locked()
     }
 
     /// Begins, polls or stops an inspection.

@@ -5,13 +5,14 @@
 //! the hub fetches its results page by page. The inventory ends when the hub stops asking.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_model::causes::chain;
 use fluvial_model::claim::Claim;
 use fluvial_model::copies::description::{Contents, Description, FoundCopy, InventoryPage};
 use fluvial_model::manifest::Root;
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::desired::{DatasetKey, Endpoint};
 use fluvial_model::protocol::report::Problem;
 use fluvial_model::reason::Reason;
@@ -53,7 +54,7 @@ pub(super) fn into_problem(error: impl Into<WorkError>) -> Problem {
 }
 
 fn lock(inventories: &Mutex<HashMap<String, Inventory>>) -> std::sync::MutexGuard<'_, HashMap<String, Inventory>> {
-    inventories.lock().unwrap_or_else(PoisonError::into_inner)
+    inventories.locked()
 }
 
 impl Requests {

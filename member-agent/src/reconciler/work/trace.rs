@@ -1,8 +1,9 @@
 //! Trace spans: one for each attempt at an operation's work, and one for each stage of a copy.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use fluvial_diagnostics::traces::{Span, Trace};
+use fluvial_model::poison::Locked as _;
 use fluvial_model::protocol::report::{MigratePhase, Report};
 use jiff::Timestamp;
 use serde_json::json;
@@ -37,7 +38,7 @@ pub(super) async fn attempt<T>(id: &str, work: impl Future<Output = T>, error: f
     let span = Span { attributes: vec![("fluvial.assignment", json!(id))], ..trace.span(kind) };
     let traced = async {
         let outcome = work.await;
-        ATTEMPT.with(|attempt| attempt.lock().unwrap_or_else(PoisonError::into_inner).error = error(&outcome));
+        ATTEMPT.with(|attempt| attempt.locked().error = error(&outcome));
         outcome
     };
     ATTEMPT.scope(Mutex::new(Attempt { span, stage: None, error: None }), traced).await
@@ -57,7 +58,7 @@ pub(super) fn reported(report: &Report) {
         MigratePhase::Done | MigratePhase::Failed | MigratePhase::Discarded => None,
     };
     let _ = ATTEMPT.try_with(|attempt| {
-        let attempt = &mut *attempt.lock().unwrap_or_else(PoisonError::into_inner);
+        let attempt = &mut *attempt.locked();
         if let Some(ended) = attempt.stage.take_if(|stage| Some(stage.name.as_str()) != name) {
             ended.end(Timestamp::now(), None);
         }

@@ -3,9 +3,10 @@
 use std::hash::{Hash, Hasher};
 use std::io::{self, Read as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_base::proxy::Proxies;
 use reqwest::redirect::Policy;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -95,7 +96,7 @@ impl Trust {
             return self.client(|builder| builder);
         };
         let clients = context.state::<RecentClients>();
-        let mut recent = clients.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = clients.0.locked();
         recent.retain(|known| known.built.elapsed() < IDLE_LIMIT);
         if let Some(known) = recent.iter().find(|known| known.runtime == runtime && known.trust == *self) {
             return Ok(known.client.clone());
@@ -231,7 +232,7 @@ impl SystemRoots {
 
     /// Returns the system's CA certificates. Having none is no error, because plain HTTP needs none.
     fn current(&self) -> Arc<RootCertStore> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.locked();
         cached.take_if(|(loaded, _)| loaded.elapsed() > Self::RELOAD_AFTER);
         let (_, roots) = cached.get_or_insert_with(|| {
             let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());

@@ -3,7 +3,9 @@
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use fluvial_base::poison::Locked as _;
 
 /// The state that all transfers of an agent share. Clones share it too, and the default is a new, empty context.
 ///
@@ -17,7 +19,7 @@ pub struct TransferContext(Arc<Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>
 impl TransferContext {
     /// Returns the context's only value of type `T`, which the first call creates.
     pub(crate) fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
-        let mut states = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = self.0.locked();
         let state = states.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default()));
         Arc::clone(state).downcast().expect("each value is stored under the id of its own type")
     }

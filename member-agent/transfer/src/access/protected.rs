@@ -8,9 +8,10 @@
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::folder_access::FolderAccess;
+use fluvial_base::poison::Locked as _;
 
 use crate::access::environment::Environment;
 use crate::access::{credentials, data_dirs};
@@ -37,7 +38,7 @@ struct Registry {
 fn registry() -> MutexGuard<'static, Registry> {
     static REGISTRY: Mutex<Registry> =
         Mutex::new(Registry { own: BTreeSet::new(), closed: BTreeSet::new(), kept_open: BTreeSet::new() });
-    REGISTRY.lock().unwrap_or_else(PoisonError::into_inner)
+    REGISTRY.locked()
 }
 
 /// The files in a home directory that hold the account's keys, or that make the account run programs.

@@ -1,11 +1,12 @@
 //! What an object store keeps with an object besides its contents, and how much of that fits into another store.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use fluvial_base::poison::Locked as _;
 use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
@@ -288,18 +289,18 @@ impl AttributeSupport {
 
     /// Records that a write succeeded only without this storage class.
     pub(super) fn class_refused(&self, class: &str) {
-        self.refused_classes.lock().unwrap_or_else(PoisonError::into_inner).insert(class.to_owned());
+        self.refused_classes.locked().insert(class.to_owned());
     }
 
     fn has_refused_class(&self, class: &str) -> bool {
-        self.refused_classes.lock().unwrap_or_else(PoisonError::into_inner).contains(class)
+        self.refused_classes.locked().contains(class)
     }
 
     /// Records that a write of `sent` succeeded only without tags. `error` holds the code of the failed attempt.
     pub(super) fn tags_refused(&self, sent: &Attributes, error: &str) {
         if error.contains("InvalidTag") {
             let tags = blake3::hash(sent.encoded_tags().as_bytes());
-            self.invalid_tags.lock().unwrap_or_else(PoisonError::into_inner).insert(tags);
+            self.invalid_tags.locked().insert(tags);
         } else {
             self.without_tags.store(true, Ordering::Relaxed);
         }
@@ -307,8 +308,7 @@ impl AttributeSupport {
 
     fn has_refused_tags(&self, kept: &Attributes) -> bool {
         let tags = blake3::hash(kept.encoded_tags().as_bytes());
-        self.without_tags.load(Ordering::Relaxed)
-            || self.invalid_tags.lock().unwrap_or_else(PoisonError::into_inner).contains(&tags)
+        self.without_tags.load(Ordering::Relaxed) || self.invalid_tags.locked().contains(&tags)
     }
 
     /// The part of `given` that is written to this store.

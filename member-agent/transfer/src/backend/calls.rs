@@ -5,9 +5,10 @@
 //! empty. Requests from a crashed process are not tracked.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use fluvial_base::poison::Locked as _;
 use tokio::task::JoinError;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -37,7 +38,7 @@ impl Calls {
     /// Returns the tracker shared by all backends with this name and this context.
     pub(crate) fn of(target: &str, context: &TransferContext) -> Self {
         let state = context.state::<Targets>();
-        let mut targets = state.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut targets = state.0.locked();
         targets.retain(|_, calls| calls.strong_count() > 0);
         let calls = Self(targets.get(target).and_then(Weak::upgrade).unwrap_or_default());
         targets.insert(target.to_owned(), Arc::downgrade(&calls.0));

@@ -1,8 +1,10 @@
 //! Remembers which locations reject wrong checksums, so that the passes of a sync do not each send a probe.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use fluvial_base::poison::Locked as _;
 
 use crate::TransferError;
 
@@ -21,7 +23,7 @@ impl ChecksumProbes {
         location: String,
         probe: impl Future<Output = Result<bool, TransferError>>,
     ) -> Result<bool, TransferError> {
-        let passed = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let passed = || self.0.locked();
         passed().retain(|_, time| time.elapsed() < VALIDITY);
         if passed().contains_key(&location) {
             return Ok(true);

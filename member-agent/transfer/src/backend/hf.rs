@@ -8,12 +8,13 @@
 mod client;
 mod repository;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use fluvial_base::backends::hf::RepositoryPath;
 use fluvial_base::backends::{Capabilities, HF};
 use fluvial_base::manifest::{Entry, File, RelativePath};
+use fluvial_base::poison::Locked as _;
 use fluvial_macros::dyn_async;
 use percent_encoding::percent_decode_str;
 use tokio::sync::mpsc;
@@ -66,7 +67,7 @@ impl HuggingFace {
     }
 
     fn listed(&self) -> MutexGuard<'_, Option<String>> {
-        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.listed.locked()
     }
 
     fn changed(&self, path: &RelativePath) -> TransferError {

@@ -1,9 +1,10 @@
 //! Entries that a listing left out, or that it shows to be unreadable.
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
+use fluvial_base::poison::Locked as _;
 
 pub(super) const FIFO: &str = "it is a fifo";
 pub(super) const SOCKET: &str = "it is a socket";
@@ -77,13 +78,13 @@ impl SkipLog {
 
     /// Records entries with any reason.
     pub fn extend(&self, files: impl IntoIterator<Item = ReportedFile>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(files);
+        self.0.locked().extend(files);
     }
 
     /// What was recorded since the last call.
     #[must_use]
     pub fn take(&self) -> Vec<ReportedFile> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.locked())
     }
 }
 

@@ -1,9 +1,10 @@
 //! Distinguishes the temporary files that a crash has left in a directory tree from those of uploads in progress.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::poison::Locked as _;
 
 use super::types::Tag;
 
@@ -21,7 +22,7 @@ struct Known {
 
 impl Temporaries {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub(super) fn saw(&self, path: RelativePath, tag: Tag) {

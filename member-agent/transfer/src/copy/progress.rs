@@ -1,9 +1,10 @@
 //! Copy progress: counters updated by the streams, and the transfer rate.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::manifest::Totals;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::{Bottleneck, Changes};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -122,7 +123,7 @@ impl Meter {
 
     /// The changes that the pass has made so far.
     pub(crate) fn tally(&self) -> MutexGuard<'_, Changes> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.locked()
     }
 
     /// Sets the phase to copying, with the `totals` of the source's complete listing. The totals of a partial listing
@@ -202,7 +203,7 @@ impl Meter {
     fn rate(&self) -> Option<(f64, f64)> {
         let now = (self.clock)();
         let copied = self.copied.load(Ordering::Relaxed);
-        let mut sample = self.sample.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sample = self.sample.locked();
         let Some((then, before)) = *sample else {
             *sample = Some((now, copied));
             return None;

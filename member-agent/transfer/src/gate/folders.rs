@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use fluvial_base::place::{Place, SourceFolder, StoreKind};
+use fluvial_base::poison::Locked as _;
 
 use super::types::{NearbyPlace, Reach};
 use crate::access::context::TransferContext;
@@ -40,7 +41,7 @@ struct StalledMounts(Mutex<BTreeSet<PathBuf>>);
 
 impl StalledMounts {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 }
 

@@ -11,11 +11,12 @@ use std::collections::HashSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fluvial_base::manifest::{BlockHash, Built, Edit, Root, block::MAX_BLOCK_BYTES, decode, patch};
+use fluvial_base::poison::{IgnorePoison as _, Locked as _};
 use fluvial_blocks::{Access, BlockDatabase};
 use fluvial_runtime::clock;
 use tempfile::TempDir;
@@ -117,7 +118,7 @@ impl BlockStore {
     /// The block, if it is there and intact. Garbage collection counts it as in use.
     #[must_use]
     pub fn get_and_keep(&self, hash: &BlockHash) -> Option<Bytes> {
-        let _kept = self.deleting.read().unwrap_or_else(PoisonError::into_inner);
+        let _kept = self.deleting.read().ignore_poison();
         self.recent().transient.remove(hash);
         let block = self.database.get(hash).ok()??;
         let now = clock::for_records();
@@ -150,7 +151,7 @@ impl BlockStore {
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.locked()
     }
 
     /// Protects a version, whose blocks must all be here, from garbage collection. The protection of the `superseded`
@@ -217,7 +218,7 @@ impl BlockStore {
     #[must_use]
     pub fn collect_superseded(&self, roots: &[Root], now: Instant) -> usize {
         let needed = self.reachable(roots, now, self.getter());
-        let _deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
+        let _deleting = self.deleting.write().ignore_poison();
         let mut recent = self.recent();
         recent.written = 0;
         let unused = recent.transient.extract_if(|hash, written| *written + SUPERSEDED < now && !needed.contains(hash));
@@ -240,7 +241,7 @@ impl BlockStore {
         let mut unused = Vec::new();
         let found = self.database.for_each(|hash, used| unused.extend((used <= unused_since).then_some(hash)));
         let remove = |hashes: &[BlockHash]| {
-            let _deleting = self.deleting.write().unwrap_or_else(PoisonError::into_inner);
+            let _deleting = self.deleting.write().ignore_poison();
             self.database.remove(hashes, unused_since)
         };
         let removed = found.and_then(|()| unused.chunks(DELETED_AT_ONCE).map(remove).sum());

@@ -12,10 +12,11 @@ mod ownership;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use blake3::hazmat::ChainingValue;
 use fluvial_base::manifest::{Digest, Entry, RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::Changes;
 use rusqlite::{Connection, OptionalExtension, params};
 
@@ -163,7 +164,7 @@ impl Journal {
         op: &'static str,
         call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
     ) -> Result<T, TransferError> {
-        let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = self.connection.locked();
         call(&mut connection).map_err(|source| TransferError::Journal {
             op,
             file: self.file.display().to_string(),

@@ -15,10 +15,11 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fluvial_base::file_report::{FileReason, ReportedFile};
 use fluvial_base::manifest::{BuildError, Built, DIRECTORY_MODE, Digest, Entry, RelativePath, Totals, TreeBuilder};
+use fluvial_base::poison::Locked as _;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, params};
@@ -226,7 +227,7 @@ impl Listing {
         op: &'static str,
         call: impl FnOnce(&mut Connection) -> rusqlite::Result<T>,
     ) -> Result<T, TransferError> {
-        let mut connection = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connection = self.connection.locked();
         call(&mut connection).map_err(|source| TransferError::Journal {
             op,
             file: self.file.display().to_string(),

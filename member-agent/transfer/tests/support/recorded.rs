@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use fluvial_base::poison::Locked as _;
 use md5::{Digest as _, Md5};
 
 /// The only bucket.
@@ -333,7 +334,7 @@ pub fn serve<S: Send + Sync + 'static>(store: S, answer: fn(&S, &Request) -> Ans
 
 /// Locks the contents, ignoring poisoning.
 pub fn lock(contents: &Mutex<Contents>) -> std::sync::MutexGuard<'_, Contents> {
-    contents.lock().unwrap_or_else(PoisonError::into_inner)
+    contents.locked()
 }
 
 fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {

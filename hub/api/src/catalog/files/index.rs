@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{BlockHash, Digest};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::Revision;
 use fluvial_raft::{CatalogReader, database};
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Params};
 
 use super::heads::{self, DatasetName};
 use super::{patterns, words};
-use crate::catalog::query::{CatalogSource, Deadline, lock};
+use crate::catalog::query::{CatalogSource, Deadline};
 
 /// File names are stored in ASCII lower case, as `LIKE` compares them. A row of `heads` without a block is a dataset
 /// whose current version could not be indexed. Block ids are never reused, so a row that outlives its block is
@@ -87,7 +88,7 @@ impl FileIndex {
     }
 
     pub(super) fn revision_in(&self, catalog: &Path) -> Option<Revision> {
-        lock(&self.position).as_ref().filter(|(path, _)| path == catalog).map(|(_, revision)| *revision)
+        self.position.locked().as_ref().filter(|(path, _)| path == catalog).map(|(_, revision)| *revision)
     }
 
     /// Whether every current version is indexed. Blocking.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::Locked as _;
 use fluvial_raft::{CatalogReader, shutdown_checksum};
 use futures::future::BoxFuture;
 use rusqlite::Connection;
@@ -18,7 +19,6 @@ use rusqlite::Connection;
 use super::heads::{self, DatasetName};
 use super::index::{FileIndex, datasets_at, is_damage};
 use super::index_writer::{self, IndexError, IndexWriter};
-use crate::catalog::query::lock;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after an error, and between attempts to index versions whose blocks are missing.
@@ -99,7 +99,7 @@ impl Indexer {
             }
         }
         self.db = None;
-        *lock(&self.index.position) = None;
+        *self.index.position.locked() = None;
         for suffix in ["", "-wal"] {
             let mut path = self.index.path.clone().into_os_string();
             path.push(suffix);
@@ -158,7 +158,7 @@ impl Indexer {
         if is_retry {
             self.next_retry = Instant::now() + (started.elapsed() * PAUSE_FACTOR).clamp(RETRY, RETRY * PAUSE_FACTOR);
         }
-        *lock(&self.index.position) = Some((path, revision));
+        *self.index.position.locked() = Some((path, revision));
         self.db = Some(db);
         Ok(())
     }

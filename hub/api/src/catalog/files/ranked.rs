@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::sync::Arc;
 
 use fluvial_base::manifest::{Digest, Entry};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::text::count;
 use fluvial_kinds::catalog::files::FileRow;
 use fluvial_kinds::meta::DESCRIPTION;
@@ -19,7 +20,7 @@ use super::reading::{FileAccess, Reading};
 use super::search::Search;
 use super::virtual_table::Scan as _;
 use super::words::{self, Document};
-use crate::catalog::query::{Failure, QueryError, lock};
+use crate::catalog::query::{Failure, QueryError};
 
 const DEFAULT_LIMIT: u16 = 50;
 /// The index ranks only by field. This many candidates beyond the limit are ranked by how well their words match.
@@ -83,10 +84,10 @@ impl Searcher<'_> {
                 found = check(name)?;
             }
         } else {
-            let mut page = heads::after(&lock(&self.reading.catalog), &DatasetName::default())?;
+            let mut page = heads::after(&self.reading.catalog.locked(), &DatasetName::default())?;
             while let Some(last) = page.last().map(|head| head.name.clone()) {
                 page.into_iter().try_for_each(|head| check(head.name).map(drop))?;
-                page = heads::after(&lock(&self.reading.catalog), &last)?;
+                page = heads::after(&self.reading.catalog.locked(), &last)?;
             }
         }
         hits.sort_by_cached_key(|(score, hit)| {
@@ -96,7 +97,7 @@ impl Searcher<'_> {
     }
 
     fn hit(&self, query: &Query, name: &DatasetName) -> Result<Option<(u32, DatasetHit)>, Failure> {
-        let Some(mut dataset) = heads::dataset(&lock(&self.reading.catalog), name)? else { return Ok(None) };
+        let Some(mut dataset) = heads::dataset(&self.reading.catalog.locked(), name)? else { return Ok(None) };
         let described = dataset.status.as_ref().and_then(|status| status.described_version()?.contents_root.as_ref());
         let described = described.filter(|_| self.reading.filter.shows_contents(&name.0, &name.1));
         let contents = described.and_then(|root| self.reading.contents(root).ok());
@@ -190,7 +191,7 @@ impl Searcher<'_> {
     /// Says how many datasets a search by digest could not cover.
     fn missing_digests(&self) -> Result<Option<String>, Failure> {
         const LACKING: &str = "SELECT namespace, name FROM datasets WHERE lacks_digests = 1";
-        let catalog = lock(&self.reading.catalog);
+        let catalog = self.reading.catalog.locked();
         let mut lacking = 0;
         for name in catalog.tables().prepare(LACKING)?.query_map([], |row| DatasetName::try_from(row))? {
             lacking += u64::from(self.is_searched(&name?));

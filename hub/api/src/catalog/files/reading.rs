@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use bytes::Bytes;
 use fluvial_base::contents::Contents;
 use fluvial_base::manifest::{BlockHash, Entry, Item, Node, ReadError, decode};
+use fluvial_base::poison::Locked as _;
 use fluvial_base::store::Revision;
 use fluvial_kinds::catalog::files::VersionName;
 use fluvial_kinds::kinds::DatasetStatus;
@@ -16,7 +17,7 @@ use rusqlite::ffi;
 
 use super::heads::{self, DatasetName};
 use super::index::{Candidates, FileIndex, IndexReader, Key, is_damage};
-use crate::catalog::query::{Deadline, Failure, QueryError, lock};
+use crate::catalog::query::{Deadline, Failure, QueryError};
 use crate::catalog::row_filter::RowFilter;
 
 /// How many decoded blocks a statement caches, since a join often looks up nearby paths. They take a few megabytes.
@@ -53,18 +54,18 @@ impl FileAccess {
 
     /// Releases the statement's snapshots and caches. Returns the error that stopped a scan, if any.
     pub fn end(&self) -> Option<QueryError> {
-        *lock(&self.reading) = None;
-        lock(&self.failure).take()
+        *self.reading.locked() = None;
+        self.failure.locked().take()
     }
 
     pub(super) fn reading(&self) -> Result<Arc<Reading>, Failure> {
-        let mut reading = lock(&self.reading);
+        let mut reading = self.reading.locked();
         if let Some(open) = &*reading {
             return Ok(Arc::clone(open));
         }
         // Read the position first, then open the index, then the catalog. The index is then no older than the position
         // and no newer than the catalog.
-        let (deadline, path) = (lock(&self.deadline).clone(), self.index.source.path());
+        let (deadline, path) = (self.deadline.locked().clone(), self.index.source.path());
         let position = self.index.revision_in(&path);
         let reader = IndexReader::open(&self.index, deadline.clone()).ok().flatten();
         let catalog = CatalogReader::open_snapshot(&path)?;
@@ -135,7 +136,7 @@ impl Reading {
     }
 
     pub fn node(&self, block: BlockHash) -> Result<Arc<Node>, ReadError> {
-        let nodes = &mut lock(&self.cache).nodes;
+        let nodes = &mut self.cache.locked().nodes;
         if let Some(node) = nodes.get(&block)
             && !self.deadline.has_passed()
         {
@@ -173,11 +174,11 @@ impl Reading {
     }
 
     pub fn status(&self, name: &DatasetName) -> Result<Arc<DatasetStatus>, Failure> {
-        let cached = &mut lock(&self.cache).status;
+        let cached = &mut self.cache.locked().status;
         if let Some((_, status)) = cached.as_ref().filter(|(of, _)| of == name) {
             return Ok(Arc::clone(status));
         }
-        let dataset = heads::dataset(&lock(&self.catalog), name)?;
+        let dataset = heads::dataset(&self.catalog.locked(), name)?;
         let status = Arc::new(dataset.and_then(|dataset| dataset.status).unwrap_or_default());
         *cached = Some((name.clone(), Arc::clone(&status)));
         Ok(status)
@@ -186,7 +187,7 @@ impl Reading {
     /// Runs a lookup in the index. Returns `None` if there is no index or the lookup fails. After a failure, the
     /// statement continues without the index.
     pub fn ask_index<T>(&self, ask: impl FnOnce(&IndexReader) -> rusqlite::Result<T>) -> Option<T> {
-        let mut reader = lock(&self.reader);
+        let mut reader = self.reader.locked();
         let answer = ask(reader.as_ref()?);
         if let Err(error) = &answer {
             tracing::debug!(%error, "cannot read the file index");
@@ -202,7 +203,7 @@ impl Reading {
 
     /// The blocks and datasets where `key` can match, or `None` if the index cannot narrow the search.
     pub fn candidates(&self, key: &Key) -> Option<Arc<Candidates>> {
-        let cached = &mut lock(&self.cache).candidates;
+        let cached = &mut self.cache.locked().candidates;
         cached.take_if(|(of, _)| of != key);
         let ask = || (key.clone(), self.ask_index(|index| index.candidates(key)).flatten().map(Arc::new));
         cached.get_or_insert_with(ask).1.clone()
@@ -217,7 +218,7 @@ impl Reading {
     /// The datasets that were written after the revision that the index has reached. `None` if they cannot be
     /// determined.
     pub fn changed_datasets(&self) -> Option<&[DatasetName]> {
-        self.changed.get_or_init(|| heads::changed(&lock(&self.catalog), self.position?).ok()?).as_deref()
+        self.changed.get_or_init(|| heads::changed(&self.catalog.locked(), self.position?).ok()?).as_deref()
     }
 
     /// The error for a search that cannot continue, because reading the index failed partway through.

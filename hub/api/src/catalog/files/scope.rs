@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use fluvial_base::poison::Locked as _;
 use fluvial_kinds::catalog::files::VersionName;
 use fluvial_kinds::kinds::DatasetStatus;
 use fluvial_kinds::kinds::dataset::history::Version;
@@ -15,7 +16,7 @@ use fluvial_kinds::names::printable;
 use super::heads::{self, DatasetName, Head};
 use super::plan::{Condition, Conditions, Test};
 use super::reading::Reading;
-use crate::catalog::query::{Failure, QueryError, lock};
+use crate::catalog::query::{Failure, QueryError};
 
 pub(super) struct Scope {
     reading: Arc<Reading>,
@@ -39,7 +40,7 @@ impl Scope {
         conditions: Conditions,
         among: Option<BTreeSet<DatasetName>>,
     ) -> Result<Self, Failure> {
-        let catalog = lock(&reading.catalog);
+        let catalog = reading.catalog.locked();
         let (mut page, mut after) = (Vec::new(), None);
         match (conditions.value("namespace", Test::Equal), conditions.value("dataset", Test::Equal), among) {
             (Some(namespace), Some(name), _) => page.extend(heads::get(&catalog, &(namespace.into(), name.into()))?),
@@ -72,7 +73,7 @@ impl Scope {
                     return Ok(Some(head));
                 }
             } else if let Some(after) = self.after.take() {
-                let page = heads::after(&lock(&self.reading.catalog), &after)?;
+                let page = heads::after(&self.reading.catalog.locked(), &after)?;
                 let namespace = self.conditions.value("namespace", Test::Equal);
                 let last = page.last().filter(|last| namespace.is_none_or(|it| it == last.name.0));
                 self.after = last.map(|last| last.name.clone());
@@ -170,14 +171,14 @@ impl Scope {
 
     /// Whether any dataset that the join can reach has the version `reference`.
     fn is_known_elsewhere(&self, reference: String) -> Result<bool, Failure> {
-        if lock(&self.reading.known_references).contains(&reference) {
+        if self.reading.known_references.locked().contains(&reference) {
             return Ok(true);
         }
         let literal = self.conditions.0.iter().filter(|condition| condition.is_literal).cloned().collect();
         let mut all = Self::new(&self.reading, Conditions(literal), None)?;
         while let Some(head) = all.next_dataset()? {
             if self.reading.status(&head.name)?.resolve_listing(&reference, jiff::Timestamp::now()).is_ok() {
-                lock(&self.reading.known_references).insert(reference);
+                self.reading.known_references.locked().insert(reference);
                 return Ok(true);
             }
         }

@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use fluvial_base::poison::Locked as _;
 use fluvial_hub_sql::functions::TIME_COLLATION;
 use fluvial_kinds::catalog::{Cell, Column, ColumnType, ComputedRow, Table};
 use rusqlite::Connection;
@@ -18,7 +19,7 @@ use rusqlite::vtab::{
 
 use super::plan::{self, Conditions};
 use super::reading::{FileAccess, Reading};
-use crate::catalog::query::{Failure, QueryError, lock};
+use crate::catalog::query::{Failure, QueryError};
 
 /// Produces a table's rows. A scan may return rows that do not meet the conditions, but must return all rows that do.
 pub(super) trait Scan: Sized + 'static {
@@ -94,7 +95,9 @@ impl<S: Scan> Cursor<S> {
     fn report(&self, failure: Failure) -> rusqlite::Error {
         match failure {
             Failure::Sql(error) => error,
-            Failure::Query(error) => rusqlite::Error::ModuleError(lock(&self.access.failure).insert(error).to_string()),
+            Failure::Query(error) => {
+                rusqlite::Error::ModuleError(self.access.failure.locked().insert(error).to_string())
+            }
         }
     }
 }

@@ -7,10 +7,11 @@
 use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use fluvial_base::backoff::Backoff;
+use fluvial_base::poison::Locked as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quick_cache::sync::Cache;
@@ -249,7 +250,7 @@ impl Slot {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     fn step(&self) -> Step {

@@ -6,10 +6,11 @@ use std::fmt;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use http::request::Builder;
 use http::{Request, StatusCode};
 use reqsign_core::{CommandExecute, CommandOutput, Context, Env, FileRead, HttpSend, ProvideCredential};
@@ -200,7 +201,7 @@ impl Host {
                 Failure { kind: if is_unexpected { Kind::Transient } else { Kind::Refused }, why }
             }
         };
-        Err(adapter.failure.lock().unwrap_or_else(PoisonError::into_inner).take().unwrap_or(failure))
+        Err(adapter.failure.locked().take().unwrap_or(failure))
     }
 }
 
@@ -257,7 +258,7 @@ struct Adapter {
 
 impl Adapter {
     fn recorded<T>(&self, result: Result<T, Failure>) -> reqsign_core::Result<T> {
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = result.as_ref().err().cloned();
+        *self.failure.locked() = result.as_ref().err().cloned();
         result.map_err(|failure| reqsign_core::Error::unexpected(failure.why))
     }
 }

@@ -3,10 +3,11 @@
 //! Invariant: the token is sent only to the scheme, host and port of the endpoint, and not even there after a redirect
 //! through another server.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, RANGE, USER_AGENT};
 use http::{HeaderValue, Method, StatusCode};
 use reqwest::redirect::Policy;
@@ -87,7 +88,7 @@ impl Client {
     }
 
     fn not_before(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.not_before.lock().unwrap_or_else(PoisonError::into_inner)
+        self.not_before.locked()
     }
 
     /// Makes one attempt, and follows its redirects.

@@ -9,9 +9,10 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use fluvial_base::manifest::{File, RelativePath};
+use fluvial_base::poison::Locked as _;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, RenameFlags, open, openat, renameat, renameat2};
 use nix::sys::stat::{Mode, mkdirat};
@@ -54,7 +55,7 @@ fn changing<T>(directories: &[&Directory], call: impl Fn() -> nix::Result<T>) ->
         Err(Errno::EACCES) => {}
         done => return Ok(done?),
     }
-    let _modes = MODES.lock().unwrap_or_else(PoisonError::into_inner);
+    let _modes = MODES.locked();
     let mut opened = Vec::new();
     for Directory(directory) in directories {
         if let Ok(before) = directory.metadata()
@@ -105,7 +106,7 @@ impl Directory {
     }
 
     pub(super) fn set_mode(&self, mode: u32) -> io::Result<()> {
-        let _modes = MODES.lock().unwrap_or_else(PoisonError::into_inner);
+        let _modes = MODES.locked();
         // Only the owner may set a mode, even the same one.
         if self.0.metadata()?.mode() & 0o7777 == mode {
             return Ok(());

@@ -5,9 +5,10 @@
 //! NFS, gets more threads.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use fluvial_base::poison::Locked as _;
 use tokio::sync::oneshot;
 
 use super::directory::OpenDirectory;
@@ -39,7 +40,7 @@ pub(super) struct Writers(Arc<Mutex<State>>);
 
 impl Writers {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Runs `write` on one of the threads, unless this future is dropped first. Returns `None` if the runtime shuts down.

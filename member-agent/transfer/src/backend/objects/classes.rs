@@ -1,7 +1,9 @@
 //! Counts the storage classes of a source's objects.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use fluvial_base::poison::Locked as _;
 
 /// The most classes that are counted. No store has as many.
 const MAX_CLASSES: usize = 64;
@@ -12,7 +14,7 @@ pub(super) struct ListedClasses(Mutex<BTreeMap<String, u64>>);
 
 impl ListedClasses {
     pub(super) fn counts(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub(super) fn count(&self, class: &str) {

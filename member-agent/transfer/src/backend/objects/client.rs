@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use fluvial_base::manifest::{DIRECTORY_MODE, File};
 use fluvial_base::modes::FILE_MODE;
 use fluvial_base::own_names;
+use fluvial_base::poison::Locked as _;
 use http::request::Parts;
 use http::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -458,7 +459,7 @@ impl<'a> Request<'a> {
     /// credential.
     pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
         let Self { client, op, path, .. } = *self;
-        let current = || client.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = || client.current.locked();
         let (bucket, endpoint, dialect) = (&client.bucket, &client.route.account.endpoint, client.dialect);
         let (mut corrections, mut may_renew) = (0, true);
         let has_dots = self.url.split('?').take(1).any(has_dot_segment);

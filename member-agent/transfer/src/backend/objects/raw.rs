@@ -4,12 +4,12 @@
 //! `b/../a` as `a`, or stop listing `a/b` once `a` exists. Writing such a key would destroy another object, so each
 //! [`Shape`] of key is first tried with a probe.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::poison::Locked as _;
 
 use super::Objects;
 use super::checksum::Payload;
@@ -129,7 +129,7 @@ impl Objects {
         if shape != Shape::Dots && self.dialect.s3_api.is_some() && shows_restores(&self.client) {
             return Ok(Support::Kept);
         }
-        let probed = || self.raw_keys.probed.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let probed = || self.raw_keys.probed.0.locked();
         let entry = (format!("{}/{}", self.client.route.url, self.client.prefix), shape);
         let known = probed().get(&entry).filter(|(time, _)| time.elapsed() < VALIDITY).cloned();
         if let Some((_, support)) = known {

@@ -1,8 +1,9 @@
 //! The object resources of GCS's JSON API, and a cache of those that a listing brought.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use fluvial_base::poison::Locked as _;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +68,7 @@ pub(super) struct ResourceCache(Arc<Mutex<Option<Connection>>>);
 impl ResourceCache {
     /// Adds resources to the cache. It blocks the thread.
     pub(super) fn keep(&self, resources: &[Resource]) -> rusqlite::Result<()> {
-        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.0.locked();
         let connection = slot.take().map_or_else(|| Connection::open(""), Ok)?;
         let transaction = slot.insert(connection).transaction()?;
         transaction
@@ -80,7 +81,7 @@ impl ResourceCache {
     }
 
     pub(super) fn get(&self, name: &str, generation: &str) -> Option<Resource> {
-        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.0.locked();
         let mut select = slot.as_ref()?.prepare_cached("SELECT json FROM objects WHERE name = ?1").ok()?;
         let json: String = select.query_row([name], |row| row.get(0)).ok()?;
         serde_json::from_str::<Resource>(&json).ok().filter(|resource| resource.generation == generation)

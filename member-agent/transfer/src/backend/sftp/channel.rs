@@ -4,9 +4,10 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use fluvial_base::poison::Locked as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufWriter};
 use tokio::sync::{mpsc, oneshot};
 
@@ -94,7 +95,7 @@ async fn carry(
     waiting: &Mutex<HashMap<u32, oneshot::Sender<Response>>>,
 ) -> Result<()> {
     let ((mut reader, writer), watchdog) = (tokio::io::split(stream), Watchdog::default());
-    let waiting = || waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let waiting = || waiting.locked();
     let send = async {
         let (mut writer, mut id) = (BufWriter::new(writer), 0_u32);
         while let Some((request, sender)) = queued.recv().await {

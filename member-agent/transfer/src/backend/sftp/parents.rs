@@ -4,8 +4,10 @@
 //! A link that somebody else puts in the place of a directory is noticed only after [`LIFETIME`].
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use fluvial_base::poison::Locked as _;
 
 use super::error::{Result, if_present};
 use super::session::Session;
@@ -19,7 +21,7 @@ pub(super) struct Parents(Mutex<HashMap<String, Instant>>);
 
 impl Parents {
     fn known(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub(super) fn remember(&self, directory: &str) {

@@ -5,10 +5,11 @@
 //! time, because servers limit unfinished logins and count failed ones.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use fluvial_base::backends::SFTP;
+use fluvial_base::poison::Locked as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -42,7 +43,7 @@ impl Pool {
         let options: Vec<_> = SFTP.options().map(|option| location.option(option.name)).collect();
         let key = blake3::hash(format!("{authority:?} {options:?}").as_bytes());
         let state = location.context.state::<Pools>();
-        let mut pools = state.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = state.0.locked();
         pools.retain(|_, pool| pool.strong_count() > 0);
         if let Some(pool) = pools.get(&key).and_then(Weak::upgrade) {
             return Ok(pool);
@@ -77,7 +78,7 @@ impl Pool {
     }
 
     fn sessions(&self) -> MutexGuard<'_, Vec<Arc<Session>>> {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.locked();
         sessions.retain(|session| !session.is_closed());
         sessions
     }

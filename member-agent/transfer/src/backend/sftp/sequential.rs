@@ -3,7 +3,9 @@
 //! Such an upload lasts as long as its connection. After any failure it is gone, and the file starts over.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use fluvial_base::poison::Locked as _;
 
 use super::error::{Error, Result, if_possible};
 use super::place::Place;
@@ -30,7 +32,7 @@ pub(super) struct OpenUploads(Arc<Mutex<HashMap<String, (Handle, u64)>>>);
 
 impl OpenUploads {
     fn all(&self) -> MutexGuard<'_, HashMap<String, (Handle, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     /// Takes the file of an upload that has this length.

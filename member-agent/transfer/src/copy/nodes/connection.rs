@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
+use fluvial_base::poison::Locked as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::messages::{Order, Outcome, Task};
@@ -33,7 +34,7 @@ impl Connection {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<Waiting>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.locked()
     }
 
     /// Sends a task to the node and waits for the outcome. `None` means that the node was lost, and the write may or

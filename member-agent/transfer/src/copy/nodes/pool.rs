@@ -1,9 +1,10 @@
 //! The machines that take part in a pass, and the queue of transfers that wait for one.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use fluvial_base::manifest::RelativePath;
+use fluvial_base::poison::Locked as _;
 use fluvial_base::transfer::Payload;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -50,7 +51,7 @@ impl Pool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {

@@ -3,10 +3,11 @@
 //! Reading the data again would cost egress fees. It is therefore kept through an outage of the target, and a pass that
 //! fails or is paused writes it out first.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fluvial_base::causes::chain;
+use fluvial_base::poison::Locked as _;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -78,7 +79,7 @@ impl Buffered {
     pub(crate) async fn before_failing(&self, error: Option<&TransferError>) {
         let Some(error) = error.and_then(outage) else { return };
         self.drain(OUTAGE_LIMIT).await;
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.failure.locked().get_or_insert(error);
         self.failed.cancel();
     }
 
@@ -86,7 +87,7 @@ impl Buffered {
     /// it can be waiting for a stream that a cancelled read still holds.
     pub(crate) async fn failure(&self) -> Option<TransferError> {
         self.failed.cancelled().await;
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.locked().take()
     }
 }
 

@@ -9,10 +9,11 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fluvial_base::poison::Locked as _;
 use tokio::time::{Instant, sleep_until};
 
 use crate::Journal;
@@ -66,7 +67,7 @@ impl Spool {
         let mut since = Instant::now();
         loop {
             sleep_until(since + STALL).await;
-            let last = *self.last_delivery.lock().unwrap_or_else(PoisonError::into_inner);
+            let last = *self.last_delivery.locked();
             if last <= since {
                 return;
             }
@@ -96,7 +97,7 @@ impl Spool {
             () = self.stalled() => (tokio::join!(delivery, spool()).0, true),
         };
         if delivered.is_ok() {
-            *self.last_delivery.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            *self.last_delivery.locked() = Instant::now();
             if (is_spooled || self.has_leftovers)
                 && let Some(file) = file()
             {

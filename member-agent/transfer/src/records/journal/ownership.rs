@@ -1,9 +1,10 @@
 //! Tracks who may write to a target and which of its files are Fluvial's: locks, write intents, and handing a failed
 //! job's files to the next job.
 
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use fluvial_base::manifest::{RelativePath, Root};
+use fluvial_base::poison::Locked as _;
 use rusqlite::{OptionalExtension as _, params};
 use tokio::sync::Mutex;
 
@@ -14,7 +15,7 @@ use crate::records::listing::{PAGE, path_at};
 impl Journal {
     /// The lock that a run of the job holds. Successive operations share a mirror's job.
     pub(crate) fn lock(&self, job: &str) -> Arc<Mutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.locked();
         locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = locks.get(job).and_then(Weak::upgrade).unwrap_or_default();
         locks.insert(job.to_owned(), Arc::downgrade(&lock));
