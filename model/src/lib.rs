@@ -29,13 +29,12 @@ pub mod locations;
 pub mod operations;
 pub mod protocol;
 pub mod routing;
-mod shell;
 pub mod tenancy;
 
 pub use fluvial_base::{
     account, archive, audit, backends, backoff, causes, claim, contents, copy_options, file_report, health,
-    incarnation, manifest, memory, modes, old_messages, own_names, owner, place, poison, proxy, reason, source_filter,
-    storage_check, store, text, transfer,
+    incarnation, manifest, memory, modes, old_messages, own_names, owner, place, poison, proxy, quoting, reason,
+    source_filter, storage_check, store, text, transfer,
 };
 use fluvial_kinds::substitution;
 pub use fluvial_kinds::{

@@ -15,6 +15,7 @@ use fluvial_cli_member::member::metrics::MetricsOptions;
 use fluvial_client::args::duration;
 use fluvial_client::signals::shutdown_signal;
 use fluvial_client::{client, output};
+use fluvial_model::quoting::shell_quoted;
 use serde_json::{Value, json};
 
 use crate::background::{self, DEFAULT_DATA_DIR, PID_FILE, StartLock, in_home, resolved};
@@ -164,7 +165,7 @@ fn announce(ready: &Value, kubeconfig: Option<PathBuf>, stop: &str) -> Result<()
     let ours = ready["kubeconfig"].as_str().unwrap_or_default();
     let mut text = format!("Fluvial is ready at {}; try:\n", output::cell(&ready["address"]));
     if resolved(kubeconfig) != fs::canonicalize(ours).ok() {
-        text.push_str(&format!("  export FLUVIAL_KUBECONFIG='{}'\n", ours.replace('\'', "'\\''")));
+        text.push_str(&format!("  export FLUVIAL_KUBECONFIG={}\n", shell_quoted(ours)));
     }
     output::print(&format!("{text}  fluvial sync ./FOLDER --to ./COPY\n  fluvial status\nTo stop it: {stop}"))
 }

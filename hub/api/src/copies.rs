@@ -3,6 +3,7 @@
 //! Invariants: a deletion never removes files from a Storage; a warning names no dataset but the one being deleted,
 //! because the caller may have no right to list others.
 
+use fluvial_base::quoting::sql_literal;
 use fluvial_hub_core::status::ApiError;
 use fluvial_kinds::display::human_bytes;
 use fluvial_kinds::kinds::{Cluster, Dataset, Namespace, Storage};
@@ -63,9 +64,9 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
         "cluster" => "the files stay, but those in its directories can no longer be read or written",
         _ => return Ok(None),
     };
-    let (kind, quoted) = (info.singular, name.replace('\'', "''"));
+    let (kind, quoted) = (info.singular, sql_literal(name));
     let sql =
-        format!("select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = '{quoted}'");
+        format!("select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = {quoted}");
     let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
     let mirrors: Vec<Mirror> =
         serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })?;
@@ -85,8 +86,8 @@ async fn totals(state: &ApiState, column: &str, name: &str) -> Result<Vec<Total>
     state.objects.store.get("/registry", fluvial_raft::Consistency::Linearizable).await?;
     let sql = format!(
         "select h.storage as storage, s.cluster as cluster, s.uri as uri, count(*) as copies, sum(h.bytes) as bytes \
-         from homes h join storages s on s.name = h.storage where h.{column} = '{}' group by h.storage",
-        name.replace('\'', "''")
+         from homes h join storages s on s.name = h.storage where h.{column} = {} group by h.storage",
+        sql_literal(name)
     );
     let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;
     serde_json::from_slice(&answer.bytes).map_err(|error| ApiError::Internal { message: error.to_string() })

@@ -1,6 +1,7 @@
 //! ① Warns about the role bindings that name a user who has just been deleted or created. Bindings go by name, and may
 //! be kept in Git or made in advance, so nothing removes them automatically.
 
+use fluvial_base::quoting::shell_quoted;
 use fluvial_base::store::KeyValue;
 use fluvial_hub_core::access::Verb;
 use fluvial_hub_core::objects::{Objects, visit_all};
@@ -26,9 +27,9 @@ fn warning(info: &KindInfo, binding: &Value, user: &str) -> Option<String> {
     let namespace = stored::meta(binding, "namespace");
     let place = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
     Some(format!(
-        "any user named {user} has the role {role}; to end that: fluvial {command} {} '{}'{place}",
+        "any user named {user} has the role {role}; to end that: fluvial {command} {} {}{place}",
         info.singular,
-        stored::meta(binding, "name").replace('\'', r"'\''")
+        shell_quoted(stored::meta(binding, "name"))
     ))
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_model::datasets::adoption::{self, Inputs};
 use fluvial_model::kinds::{Cluster, Dataset, Storage};
+use fluvial_model::quoting::sql_literal;
 use fluvial_raft::Consistency;
 use serde::Deserialize;
 
@@ -61,8 +62,8 @@ pub(super) async fn run(
 async fn conflicts(state: &ViewsState, storage: &Storage) -> Result<BTreeSet<String>, ApiError> {
     let sql = format!(
         "select namespace, dataset from copies where state = 'Damaged' and kind != 'kept' \
-         and storage = '{}' limit {MAX_DAMAGED}",
-        storage.metadata.name.replace('\'', "''")
+         and storage = {} limit {MAX_DAMAGED}",
+        sql_literal(&storage.metadata.name)
     );
     let rows: Vec<Row> = query(state, &sql).await?;
     let mut found = BTreeSet::new();

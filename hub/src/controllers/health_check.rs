@@ -10,6 +10,7 @@ use std::time::Duration;
 use fluvial_model::grants::Need;
 use fluvial_model::kinds::{Cluster, ClusterState, Dataset, Outage, Storage};
 use fluvial_model::meta::ConditionStatus;
+use fluvial_model::quoting::sql_literal;
 use fluvial_model::readiness::{Health, READY, Readiness};
 use fluvial_model::reason::Reason;
 use fluvial_model::routing::availability::{self, HealthChecker};
@@ -250,16 +251,12 @@ async fn is_idle(state: &ViewsState, storage: &Storage, check: &mut HealthCheck)
          or (namespace, dataset) in (select namespace, dataset from mounts union select namespace, dataset \
                                      from operations where (finished_at is null and recurring = 0) \
                                      or (phase = 'Failed' and finished_at > '{}'))) limit 1",
-        quoted(&storage.metadata.name),
+        sql_literal(&storage.metadata.name),
         state.issuer.clock.now() - AFTER_FAILURE
     );
     let is_idle = query::<IgnoredAny>(state, &sql).await?.is_empty();
     check.idle_until = is_idle.then(|| asked + asked.elapsed() * IDLE_PAUSE_FACTOR);
     Ok(is_idle)
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 /// The path of a copy below its Storage.
@@ -303,8 +300,8 @@ async fn next_copies(
         let sql = format!(
             "select namespace, dataset, uri, state, seen_at from homes where storage = {} and (namespace, dataset, uri) > ({}) \
              and bytes > 0 and state in ('Ready', 'Missing', 'Unreachable') order by namespace, dataset, uri limit {limit}",
-            quoted(&storage.metadata.name),
-            check.cursor.each_ref().map(|text| quoted(text)).join(", "),
+            sql_literal(&storage.metadata.name),
+            check.cursor.each_ref().map(|text| sql_literal(text)).join(", "),
         );
         let rows: Vec<Row> = query(state, &sql).await?;
         let next = match rows.last() {

@@ -23,6 +23,7 @@ use fluvial_model::manifest::RelativePath;
 use fluvial_model::names::printable;
 use fluvial_model::operations::backup;
 use fluvial_model::protocol::desired::Endpoint;
+use fluvial_model::quoting::sql_literal;
 use fluvial_model::resource::Resource as _;
 use fluvial_model::routing::route;
 use fluvial_model::uri::Uri;
@@ -163,8 +164,8 @@ async fn check_place(state: &ViewsState, storage: &Storage, uri: Uri) -> Result<
         all.into_iter().map(|stored| (stored.object.meta().name.clone(), stored.object)).collect()
     }
     // Schemes and servers have several spellings, so the query only finds candidates. The overlap check below decides.
-    let rest = format!("{}{}/", uri.authority(), uri.path()).replace('\'', "''");
-    let is_above = format!("instr('{rest}', rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
+    let rest = sql_literal(&format!("{}{}/", uri.authority(), uri.path()));
+    let is_above = format!("instr({rest}, rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/') = 1");
     let sql = format!(
         "select namespace, dataset from sources where {is_above} union select namespace, dataset from homes where {is_above}"
     );

@@ -20,6 +20,7 @@ use fluvial_model::copies::versions::requests::Refusal;
 use fluvial_model::datasets::dataset_controller::rescan;
 use fluvial_model::kinds::dataset::history::{Producer, VersionId};
 use fluvial_model::kinds::{DATA_GROUP, Dataset};
+use fluvial_model::quoting::sql_literal;
 use fluvial_raft::Consistency;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -229,7 +230,7 @@ impl Report<'_> {
             Vec::from_iter(places.iter().flat_map(around).filter(|uri| !uri.contains('\0')).collect::<BTreeSet<_>>());
         let mut holders: Vec<Holder> = Vec::new();
         for some in uris.chunks(URIS_AT_ONCE) {
-            let literals: Vec<String> = some.iter().map(|uri| format!("'{}'", uri.replace('\'', "''"))).collect();
+            let literals: Vec<String> = some.iter().map(|uri| sql_literal(uri)).collect();
             let tables = [
                 Some(("null", "sources", "1")),
                 is_input.then_some(("version", "copies", "kind in ('home', 'mirror')")),

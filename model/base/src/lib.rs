@@ -34,6 +34,7 @@ pub mod place;
 pub mod poison;
 pub mod problem;
 pub mod proxy;
+pub mod quoting;
 pub mod reason;
 pub mod source_filter;
 pub mod storage_check;

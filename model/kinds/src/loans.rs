@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fluvial_base::command_environment::DIGEST_OPTION;
+use fluvial_base::quoting::shell_word;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -237,8 +238,5 @@ fn option_flags(options: &BTreeMap<String, String>) -> String {
 
 /// Quotes text from a user as one shell word, because an administrator may paste the command into a shell.
 fn quoted(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=@".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace(char::is_control, " ").replace('\'', r"'\''"))
+    shell_word(&text.replace(char::is_control, " "))
 }

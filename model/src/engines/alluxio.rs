@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 
 use super::definition::{Access, Definition, Sources, Usage};
 use super::plan::{Component, Node, Plan, Probe};
-use super::script::{Script, command, quote, wait_for_master};
+use super::script::{Script, command, wait_for_master};
 use super::settings::Settings;
 use super::topology::Role;
 use super::work::{EngineMount, EngineWork};
+use crate::quoting::shell_quoted;
 
 pub(super) const ENGINE: Definition = Definition {
     name: "alluxio",
@@ -178,7 +179,7 @@ impl Renderer<'_> {
         properties.extend(work.settings.below("properties").chain(work.settings.below(&of_part)));
         properties.extend(fixed.iter().chain(own).map(|(name, value)| (*name, value.as_str())));
         let properties = command(properties.iter().map(|(name, value)| format!("-D{name}={value}")));
-        let class_path = quote(&format!("{directory}/config:{home}/assembly/*:{home}/integration/fuse/*"));
+        let class_path = shell_quoted(&format!("{directory}/config:{home}/assembly/*:{home}/integration/fuse/*"));
         Ok(format!("java -Xmx2g {} -cp {class_path} {properties}", command(options)))
     }
 

@@ -4,20 +4,16 @@
 
 use super::plan::{Component, MASTER_READY, Node, Probe};
 use super::topology::Role;
-
-/// Quotes one word.
-pub(super) fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
+use crate::quoting::shell_quoted;
 
 /// Quotes a program and its arguments.
 pub(super) fn command(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    words.into_iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ")
+    words.into_iter().map(|word| shell_quoted(word.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
 /// Shell code that waits for the master. Meanwhile the engine's status says why the master is not ready.
 pub(super) fn wait_for_master(node: &Node<'_>) -> String {
-    format!("until [ -e {}/{MASTER_READY} ]; do sleep 0.3; done;", quote(node.directory))
+    format!("until [ -e {}/{MASTER_READY} ]; do sleep 0.3; done;", shell_quoted(node.directory))
 }
 
 /// A script that stops at the first failure.
@@ -38,7 +34,7 @@ impl Script {
     pub(super) fn env(self, variables: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>) -> Self {
         variables.into_iter().fold(self, |script, (name, value)| {
             let name = name.as_ref().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-            script.line(&format!("export {name}={}", quote(value.as_ref())))
+            script.line(&format!("export {name}={}", shell_quoted(value.as_ref())))
         })
     }
 

@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 
 use super::definition::{Access, Definition, Sources, Usage};
 use super::plan::{Component, Node, Plan, Probe, address};
-use super::script::{Script, command, quote, wait_for_master};
+use super::script::{Script, command, wait_for_master};
 use super::settings::{Settings, bytes};
 use super::topology::{Command, Role, Template};
 use super::work::{EngineMount, EngineWork};
 use crate::kinds::Dataset;
+use crate::quoting::shell_quoted;
 
 pub(super) const THIN: Definition = Definition {
     name: "thin",
@@ -233,7 +234,7 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
 /// command prints Fluid's list `mounted`, the list must contain every path, because Fluid's own sample exits
 /// successfully after a failed mount.
 fn mount_sources(work: &EngineWork, node: &Node<'_>, template: &Template) -> String {
-    let (mount, done) = (command(&template.mount_sources), quote(&format!("{}/mounted", node.cache(work))));
+    let (mount, done) = (command(&template.mount_sources), shell_quoted(&format!("{}/mounted", node.cache(work))));
     let paths = command(work.mounts.iter().map(|mount| json!(format!("/{}", mount.endpoint.path)).to_string()));
     let wait = match (template.master_port, &template.master_check[..]) {
         (Some(_), _) => wait_for_master(node),
@@ -284,7 +285,8 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
         script = script.line(&mount_sources(work, node, template));
     }
     if role == Role::Master && !template.report_summary.is_empty() {
-        let (report, file) = (command(&template.report_summary), quote(&format!("{}/summary", node.cache(work))));
+        let (report, file) =
+            (command(&template.report_summary), shell_quoted(&format!("{}/summary", node.cache(work))));
         script = script.line(&format!("while sleep 3; do {report} >{file}.new && mv {file}.new {file} || :; done &"));
     }
     let readiness = (role == Role::Client).then_some(Probe::Mounted(work.mounts.len()));

@@ -2,6 +2,7 @@
 
 use crate::manifest::short_hash;
 use crate::names::NameRule;
+use crate::quoting::shell_word;
 use crate::uri::Uri;
 
 /// The path from `outer` to `inner`, if `inner` is the same location or lies inside it. Servers are not compared.
@@ -47,11 +48,7 @@ pub(super) fn free_name(uri: &Uri, is_taken: impl Fn(&str) -> bool) -> String {
 /// A location as one word of a shell command.
 pub(super) fn argument(uri: &Uri) -> String {
     let text = if uri.is_folder() { uri.path().to_owned() } else { uri.to_string() };
-    if text.chars().all(|c| c.is_alphanumeric() || "/:@._-+=".contains(c)) {
-        text
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
+    shell_word(&text)
 }
 
 #[cfg(test)]

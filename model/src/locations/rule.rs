@@ -6,6 +6,7 @@ use super::context::{Argument, Location, Resolved};
 use super::probed::Probed;
 use crate::claim::DIRECTORY;
 use crate::kinds::{DataEnd, DataMigrateSpec, DataMigrateStatus, DatasetRef, MigrateMode, Storage, StorageRef};
+use crate::quoting::shell_word;
 use crate::reason::Reason;
 use crate::rule_change::RuleChange;
 use crate::uri::Uri;
@@ -47,7 +48,7 @@ fn has_copy(resolved: &Resolved, storage: &Storage, uri: &str) -> bool {
 
 /// A location as a user types it.
 fn argument(location: &str) -> String {
-    crate::shell::quoted(location.strip_prefix("file://").unwrap_or(location))
+    shell_word(location.strip_prefix("file://").unwrap_or(location))
 }
 
 /// For each target that was tried with the command's keys and lies in a registered Storage: the directory in which that

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use fluvial_base::audit::{Entry, Hash, Head, Record, Verifier};
 use fluvial_base::manifest::Digest;
+use fluvial_base::quoting::sql_literal;
 use jiff::Timestamp;
 use kube::Client;
 use serde::Deserialize;
@@ -82,16 +83,13 @@ async fn list(client: &Client, arguments: &Arguments) -> Result<()> {
 /// The SQL query for the newest `limit` audit records, optionally of one user and since a time, oldest first.
 fn selection(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String {
     let mut conditions = vec!["TRUE".to_owned()];
-    conditions.extend(after.map(|after| format!("time >= {}", quoted(&after.to_string()))));
-    conditions.extend(user.map(|user| format!("user IN ({}, {})", quoted(user), quoted(&format!("user/{user}")))));
+    conditions.extend(after.map(|after| format!("time >= {}", sql_literal(&after.to_string()))));
+    conditions
+        .extend(user.map(|user| format!("user IN ({}, {})", sql_literal(user), sql_literal(&format!("user/{user}")))));
     let conditions = conditions.join(" AND ");
     format!(
         "SELECT * FROM (SELECT * FROM audit WHERE {conditions} ORDER BY sequence DESC LIMIT {limit}) ORDER BY sequence"
     )
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 async fn verify(client: &Client, head: Option<Head>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Translates calls of functions, aggregates and window functions.
 
+use fluvial_base::quoting::sql_literal;
 use sqlparser::ast::{
     DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
     WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,
@@ -10,7 +11,7 @@ use super::select::clause;
 use super::signatures::{ADVICE, NATIVE, SIGNATURES, SQLITE_ONLY};
 use super::syntax::{base_and_exclusion, folded, listed, split_name};
 use super::translator::{
-    Columns, Origin, Relation, SERVER_VERSION, Translator, Typed, joined, mismatch, quote, quote_name, refuse,
+    Columns, Origin, Relation, SERVER_VERSION, Translator, Typed, joined, mismatch, quote_name, refuse,
 };
 use crate::error::Result;
 use crate::types::Type;
@@ -268,7 +269,7 @@ impl Translator<'_> {
         if is_native && !self.is_postgres() && !is_pattern && !has_places {
             return self.native(name, arguments, &Modifiers::default());
         }
-        let text = |text: &str| Ok(Typed::new(quote(text), Type::Text));
+        let text = |text: &str| Ok(Typed::new(sql_literal(text), Type::Text));
         let value = match (name, &arguments[..]) {
             ("current_user" | "session_user" | "current_role", []) => text(&self.context.user),
             ("current_catalog" | "current_database", []) => text(&self.context.database),
@@ -437,7 +438,7 @@ impl Translator<'_> {
             Ok(match mark.parse::<usize>() {
                 Ok(at) => arguments[at].sql.clone(),
                 Err(_) if mark == "t" => arguments[0].kind.code().to_string(),
-                Err(_) if is_local => quote("UTC"),
+                Err(_) if is_local => sql_literal("UTC"),
                 Err(_) => self.zone(),
             })
         })?;

@@ -7,6 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
+use fluvial_base::quoting::sql_literal;
 use fluvial_kinds::catalog::TABLES;
 use jiff::tz::TimeZone;
 use rand::SeedableRng as _;
@@ -14,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use super::tests::{answer, catalog, context};
-use super::translator::{Context, Rules, quote};
+use super::translator::{Context, Rules};
 use crate::types::Type;
 
 const GENERATED: usize = 1200;
@@ -68,7 +69,7 @@ fn ask_postgres(rows: &str, queries: &[(String, &str)]) -> Vec<String> {
          exception when others then execute format('copy (select %L) to %L', '{FAILED}' || sqlstate || ' ' || sqlerrm, file); end $$"
     ));
     for (at, (sql, zone)) in queries.iter().enumerate() {
-        script.push(format!("set timezone = '{zone}'; call ask({}, '{}/{at}')", quote(sql), folder.display()));
+        script.push(format!("set timezone = '{zone}'; call ask({}, '{}/{at}')", sql_literal(sql), folder.display()));
     }
     fs::write(folder.join("script"), script.join("\n") + "\n").unwrap();
     for (program, arguments) in [

@@ -1,5 +1,6 @@
 //! The state of a translation, and the conversions between types that all its parts need.
 
+use fluvial_base::quoting::sql_literal;
 use fluvial_base::table::Table;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -75,7 +76,7 @@ impl Typed {
     }
 
     pub fn literal(text: &str) -> Self {
-        Self { sql: quote(text), kind: Type::Text, origin: Origin::Literal(text.into()) }
+        Self { sql: sql_literal(text), kind: Type::Text, origin: Origin::Literal(text.into()) }
     }
 
     pub fn is_untyped(&self) -> bool {
@@ -189,10 +190,6 @@ pub(super) struct Translator<'a> {
     written: usize,
 }
 
-pub(super) fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
 /// Quotes a name with backticks. With double quotes, SQLite would treat an unknown name as a string.
 pub(super) fn quote_name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
@@ -247,7 +244,7 @@ impl<'a> Translator<'a> {
     }
 
     pub fn zone(&self) -> String {
-        quote(self.context.zone.iana_name().unwrap_or("UTC"))
+        sql_literal(self.context.zone.iana_name().unwrap_or("UTC"))
     }
 
     /// Converts the text of a literal to a constant of the given type.
@@ -266,7 +263,7 @@ impl<'a> Translator<'a> {
             Value::Null => "NULL".into(),
             Value::Integer(number) => format!("({number})"),
             Value::Real(number) => format!("({number:?})").replace("inf", "9e999"),
-            Value::Text(text) => quote(&text),
+            Value::Text(text) => sql_literal(&text),
             Value::Blob(bytes) => format!("x'{}'", hex::encode(bytes)),
         };
         Ok(Typed::new(sql, kind))

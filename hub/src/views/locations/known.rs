@@ -8,6 +8,7 @@ use fluvial_model::kinds::{
 };
 use fluvial_model::locations::{Known, LocationRequest, SecretValues, first_name};
 use fluvial_model::meta::ObjectMeta;
+use fluvial_model::quoting::sql_literal;
 use fluvial_model::resource::Resource;
 use fluvial_model::uri::Uri;
 use fluvial_raft::Consistency;
@@ -29,10 +30,6 @@ struct Row {
     #[serde(default)]
     copies: u64,
     target: Option<String>,
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 async fn rows(state: &ViewsState, sql: &str) -> Result<Vec<Row>, ApiError> {
@@ -60,14 +57,14 @@ fn by_name<R: Resource>(objects: Vec<R>) -> BTreeMap<String, R> {
 /// The datasets whose sources or copies may lie above or below a location, or that have a name which it might get.
 /// Schemes and servers have several spellings, so the query only finds candidates.
 fn datasets_near(namespace: &str, uri: &Uri) -> String {
-    let own = quoted(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
+    let own = sql_literal(&format!("{}{}/", uri.authority(), uri.path().trim_end_matches('/')));
     let other = "rtrim(substr(uri, instr(uri, '://') + 3), '/') || '/'";
-    let namespace = quoted(namespace);
+    let namespace = sql_literal(namespace);
     let is_near = format!("namespace = {namespace} and (instr({own}, {other}) = 1 or instr({other}, {own}) = 1)");
     format!(
         "select name from datasets where namespace = {namespace} and instr(name, {}) = 1 \
          union select dataset from sources where {is_near} union select dataset from homes where {is_near}",
-        quoted(&first_name(uri))
+        sql_literal(&first_name(uri))
     )
 }
 
@@ -138,7 +135,7 @@ pub(super) async fn load(
         known.secrets.insert(storage.metadata.uid.clone(), values);
     }
     if !near.is_empty() {
-        let near = near.iter().map(|storage| quoted(&storage.metadata.name)).collect::<Vec<_>>().join(", ");
+        let near = near.iter().map(|storage| sql_literal(&storage.metadata.name)).collect::<Vec<_>>().join(", ");
         let sql = format!("select storage as name, count(*) as copies from homes where storage in ({near}) group by 1");
         known.copies = rows(state, &sql).await?.into_iter().map(|row| (row.name, row.copies)).collect();
     }

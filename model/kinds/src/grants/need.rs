@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use fluvial_base::quoting::shell_word;
+
 use crate::lending::ALL;
 use crate::names::printable;
 
@@ -57,11 +59,7 @@ impl Need {
         };
         // Users choose the value, and an administrator pastes it into a shell.
         let value = value.replace(char::is_control, "?");
-        if value.chars().all(|c| c.is_ascii_alphanumeric() || "/:._-".contains(c)) {
-            format!("--{flag} {value}")
-        } else {
-            format!("--{flag} '{}'", value.replace('\'', r"'\''"))
-        }
+        format!("--{flag} {}", shell_word(&value))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::kinds::dataset::{CopyTask, Protection};
 use crate::kinds::{
     Cluster, CopyRule, CopyRuleSpec, DataMigrate, Dataset, DatasetStatus, Home, HomeState, Operation as _, Storage,
 };
-use crate::shell::quoted;
+use crate::quoting::shell_word;
 use crate::tenancy::residency::Scope;
 use crate::uri::Uri;
 
@@ -227,7 +227,7 @@ impl<'a> State<'a> {
     pub(super) fn options_for(&self, storage: &str, path: Option<String>) -> String {
         let namespace = &self.dataset.metadata.namespace;
         let namespace = if namespace == "default" { String::new() } else { format!("-n {namespace} ") };
-        let path = path.map(|path| format!(" --path {}", quoted(&path))).unwrap_or_default();
+        let path = path.map(|path| format!(" --path {}", shell_word(&path))).unwrap_or_default();
         format!("{namespace}--to {storage}{path}")
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use fluvial_base::old_messages;
+use fluvial_base::quoting::sql_literal;
 use fluvial_base::reason::Reason;
 use fluvial_kinds::kinds::dataset;
 use fluvial_kinds::kinds::{DataMigrate, Dataset, MigrateMode};
@@ -68,7 +69,7 @@ struct Accepted {
 impl Target<'_> {
     /// The SQL query that lists the object's copies; `None` for a kind that has no copies.
     fn sql(&self) -> Option<String> {
-        let equals = |column: &str, value: &str| format!("{column} = '{}'", value.replace('\'', "''"));
+        let equals = |column: &str, value: &str| format!("{column} = {}", sql_literal(value));
         let condition = match self.kind {
             "dataset" => format!("{} and {}", equals("namespace", self.namespace), equals("dataset", self.name)),
             "namespace" | "storage" | "cluster" => equals(self.kind, self.name),

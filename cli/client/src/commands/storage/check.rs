@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use fluvial_base::quoting::sql_literal;
 use fluvial_kinds::kinds::Storage;
 use fluvial_kinds::resource::Resource as _;
 use futures::StreamExt as _;
@@ -59,8 +60,8 @@ pub(super) async fn ask(client: &Client, name: &str, parameters: &[(&str, &str)]
 async fn readers(client: &Client, name: &str) -> Result<BTreeSet<String>> {
     let sql = format!(
         "select distinct c.cluster from homes h join cache_locations c using (namespace, dataset) \
-         where h.storage = '{}' and h.uri not like 'file:%'",
-        name.replace('\'', "''")
+         where h.storage = {} and h.uri not like 'file:%'",
+        sql_literal(name)
     );
     let rows = query::ask(client, &sql, query::Form::Json, "linearizable").await?;
     let rows: Vec<Value> = serde_json::from_slice(&rows).context("reading the hub's response")?;

@@ -1,0 +1,28 @@
+//! Quotes text for SQL and for a shell, so that it stays one value whatever it contains.
+
+/// A string literal of SQL.
+pub fn sql_literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// One word of a shell, always in quotes.
+pub fn shell_quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// One word of a command that a message advises. It has quotes only if it needs them.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/:@._-+=".contains(c));
+    if is_plain { text.to_owned() } else { shell_quoted(text) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quote_cannot_end_the_value() {
+        assert_eq!(sql_literal("it's"), "'it''s'");
+        assert_eq!(["s3://a/b-1", "", "a b", "it's"].map(shell_word), ["s3://a/b-1", "''", "'a b'", r"'it'\''s'"]);
+    }
+}
