@@ -243,9 +243,6 @@ impl Authority {
 
     /// As [`Authority::issue`], but revocations see the leaf as issued at `issued_at`. Its validity still begins `now`, so
     /// it works at once even after a revocation that a wrong clock has dated in the future.
-    ///
-    /// # Errors
-    /// As [`Authority::issue`].
     pub fn issue_dated(
         &self,
         csr: &Csr,
@@ -259,9 +256,6 @@ impl Authority {
     }
 
     /// As [`Authority::issue`], for a key that this process made itself.
-    ///
-    /// # Errors
-    /// As [`Authority::issue`].
     pub fn issue_for_key(
         &self,
         key: &KeyPair,

@@ -94,9 +94,6 @@ impl Bundle {
     }
 
     /// The identity in this bundle's leaf.
-    ///
-    /// # Errors
-    /// As [`Identity::from_leaf`].
     pub fn verified(&self, trust_domain: &TrustDomain) -> Result<Verified, identity::Error> {
         Identity::from_leaf(&self.chain[0], trust_domain)
     }

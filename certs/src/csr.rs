@@ -46,9 +46,6 @@ impl Csr {
     }
 
     /// As [`Csr::from_pem`], for DER.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub fn from_der(der: &[u8]) -> Result<Self, Error> {
         let (rest, request) = X509CertificationRequest::from_der(der).map_err(|_| Error::Malformed)?;
         if !rest.is_empty() {

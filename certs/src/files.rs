@@ -29,18 +29,12 @@ pub enum Error {
 }
 
 /// Writes a secret file, mode 0600, atomically and durably.
-///
-/// # Errors
-/// [`Error::Write`].
 pub fn write_secret(path: &Path, text: &SecretString) -> Result<(), Error> {
     write(path, text.expose_secret().as_bytes(), SECRET_MODE)
         .map_err(|source| Error::Write { path: path.to_owned(), source })
 }
 
 /// Writes a public file, mode 0644, atomically and durably.
-///
-/// # Errors
-/// [`Error::Write`].
 pub fn write_public(path: &Path, text: &str) -> Result<(), Error> {
     write(path, text.as_bytes(), PUBLIC_MODE).map_err(|source| Error::Write { path: path.to_owned(), source })
 }
@@ -62,9 +56,6 @@ pub fn read_secret(path: &Path) -> Result<SecretString, Error> {
 }
 
 /// Reads a public file.
-///
-/// # Errors
-/// [`Error::Read`].
 pub fn read_public(path: &Path) -> Result<String, Error> {
     fs::read(path).map(text).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
@@ -76,9 +67,6 @@ fn text(bytes: Vec<u8>) -> String {
 
 /// Creates a directory accessible only to its owner. Missing parents get the usual mode, and an existing directory
 /// keeps its own.
-///
-/// # Errors
-/// If it cannot be created.
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)

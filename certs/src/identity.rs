@@ -356,7 +356,6 @@ pub struct Verified {
 impl Verified {
     /// When the certificate's lifetime began. This is normally the time of issue. That time can be in the future, if it
     /// had to follow a revocation by a hub whose clock was ahead; the start of validity is then used instead.
-    #[must_use]
     pub fn lifetime_start(&self) -> Timestamp {
         // The start of validity is backdated by a minute and truncated to whole seconds, so add 61 seconds.
         let latest = self.not_before.checked_add(jiff::SignedDuration::from_secs(61));
@@ -364,7 +363,6 @@ impl Verified {
     }
 
     /// Whether `now` is within the certificate's validity.
-    #[must_use]
     pub fn is_valid_at(&self, now: Timestamp) -> bool {
         (self.not_before..=self.not_after).contains(&now)
     }

@@ -24,7 +24,6 @@ pub struct UserCertificate {
 
 impl UserCertificate {
     /// Reads the first certificate in `pem`.
-    #[must_use]
     pub fn from_pem(pem: &[u8]) -> Option<Self> {
         let der = CertificateDer::from_pem_slice(pem).ok()?;
         let (_, leaf) = X509Certificate::from_der(&der).ok()?;
@@ -35,21 +34,18 @@ impl UserCertificate {
     }
 
     /// Reads the value of `client-certificate-data`.
-    #[must_use]
     pub fn from_data(data: &str) -> Option<Self> {
         Self::from_pem(&STANDARD.decode(data.trim()).ok()?)
     }
 
     /// Whether the certificate has expired or expires within a month. For a certificate that lasts under three months,
     /// the notice period is a third of its lifetime instead.
-    #[must_use]
     pub fn ends_soon(&self, now: Timestamp) -> bool {
         self.not_after.duration_since(now) < NOTICE.min(self.not_after.duration_since(self.not_before) / 3)
     }
 }
 
 /// The kubeconfig `user` entry for a certificate and key.
-#[must_use]
 pub fn by_certificate(cert_pem: &str, key: &KeyPair) -> Value {
     json!({
         "client-certificate-data": STANDARD.encode(cert_pem),
@@ -58,9 +54,6 @@ pub fn by_certificate(cert_pem: &str, key: &KeyPair) -> Value {
 }
 
 /// Builds a YAML kubeconfig from the fleet's `url` and `ca` (PEM) and a user's name and credentials.
-///
-/// # Errors
-/// If serialization fails.
 pub fn render(url: &str, ca: &[u8], name: &str, user: &Value, namespace: &str) -> Result<String, serde_yaml_ng::Error> {
     let config = json!({
         "apiVersion": "v1",
@@ -80,7 +73,6 @@ pub fn render(url: &str, ca: &[u8], name: &str, user: &Value, namespace: &str) -
 }
 
 /// The certificate in a YAML kubeconfig that has one user.
-#[must_use]
 pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
     let config: Value = serde_yaml_ng::from_str(kubeconfig).ok()?;
     let [only] = config["users"].as_array()?.as_slice() else { return None };
@@ -89,7 +81,6 @@ pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
 
 /// Returns the kubeconfig `old` with the credentials and CAs of `new`, keeping its server, namespace and other
 /// settings. Returns `None` unless each kubeconfig has exactly one cluster and one user.
-#[must_use]
 pub fn renewed(old: &str, new: &str) -> Option<String> {
     let (mut old, new): (Value, Value) = (serde_yaml_ng::from_str(old).ok()?, serde_yaml_ng::from_str(new).ok()?);
     if [&old, &new].iter().any(|config| config["clusters"].get(1).or(config["users"].get(1)).is_some()) {

@@ -40,18 +40,12 @@ pub struct Reloadable {
 
 impl Reloadable {
     /// Starts with `bundle`; clients offer the protocols `client_alpn` (see [`tls::ALPN_H2`]).
-    ///
-    /// # Errors
-    /// As [`tls::server_config`].
     pub fn new(bundle: Bundle, client_alpn: &'static [&'static [u8]]) -> Result<Self, Error> {
         let current = build(bundle, client_alpn, None)?;
         Ok(Self { current: ArcSwap::from_pointee(current), client_alpn, renews: None })
     }
 
     /// A hub's credentials: its listener also accepts expired agents and nodes, as [`crate::listen::Peer::expired`].
-    ///
-    /// # Errors
-    /// As [`tls::server_config`].
     pub fn for_hub(bundle: Bundle, trust_domain: TrustDomain) -> Result<Self, Error> {
         let client_alpn = &[tls::ALPN_H2];
         let current = build(bundle, client_alpn, Some(&trust_domain))?;
@@ -64,9 +58,6 @@ impl Reloadable {
     }
 
     /// Installs a new bundle and returns its generation. On an error the old one is kept.
-    ///
-    /// # Errors
-    /// As [`tls::server_config`].
     pub fn replace(&self, bundle: Bundle) -> Result<u64, Error> {
         let new = build(bundle, self.client_alpn, self.renews.as_ref())?;
         let old = self.current.rcu(|old| Current { generation: old.generation + 1, ..new.clone() });

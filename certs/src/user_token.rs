@@ -35,7 +35,6 @@ pub struct UserSecret {
 
 impl UserSecret {
     /// Makes a token from random bytes, which must come from a cryptographic source and be used once.
-    #[must_use]
     pub fn mint(random: &[u8; USER_SECRET_BYTES]) -> Self {
         let (id, secret) = random.split_at(ID_BYTES);
         Self {
@@ -46,32 +45,27 @@ impl UserSecret {
     }
 
     /// Whether a bearer token has the user token prefix, even if it is malformed.
-    #[must_use]
     pub fn has_prefix(text: &str) -> bool {
         text.strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('.'))
     }
 
     /// The public id: a valid object name.
-    #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
     /// The token string for the user.
-    #[must_use]
     pub fn text(&self) -> SecretString {
         let secret = Zeroizing::new(URL_SAFE_NO_PAD.encode(self.secret.expose_secret()));
         format!("{PREFIX}.{}.{}", self.id, *secret).into()
     }
 
     /// SHA-256 of the secret, lower-case hex: what the hub stores.
-    #[must_use]
     pub fn secret_hash(&self) -> String {
         hex::encode(Sha256::digest(self.secret.expose_secret()))
     }
 
     /// Compares the secret's hash with the stored one in constant time.
-    #[must_use]
     pub fn has_hash(&self, stored: &str) -> bool {
         self.secret_hash().as_bytes().ct_eq(stored.as_bytes()).into()
     }

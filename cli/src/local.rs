@@ -145,9 +145,6 @@ impl Federation {
     }
 
     /// Starts only the hubs.
-    ///
-    /// # Errors
-    /// As [`Federation::start`].
     pub(crate) async fn start_hubs(config: FederationConfig) -> Result<Self> {
         let FederationConfig { data_dir, hubs: count, engines, listen, mut catalog, separate_teams, purpose, .. } =
             config;

@@ -48,7 +48,6 @@ const PAGE: usize = 500;
 pub(crate) const ROUTE: &str = "/apis/fluvial.io/v1alpha1/namespaces/{namespace}/sourcehooks/{name}/notifications";
 
 /// Whether the path is a webhook route, which needs no client certificate.
-#[must_use]
 pub fn is_hook(path: &str) -> bool {
     let parts: Vec<&str> = path.split('/').collect();
     matches!(parts[..], ["", "apis", "fluvial.io", "v1alpha1", "namespaces", namespace, "sourcehooks", name, "notifications" | "events"]

@@ -129,7 +129,6 @@ pub struct HubConfig {
 }
 
 impl HubConfig {
-    #[must_use]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -569,55 +568,46 @@ fn api_state(
 
 impl RunningHub {
     /// The listen address.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.server.address()
     }
 
     /// The hub's identity from its data directory.
-    #[must_use]
     pub fn record(&self) -> &HubRecord {
         &self.record
     }
 
     /// Typed access to the stored objects.
-    #[must_use]
     pub fn objects(&self) -> &Objects {
         &self.objects
     }
 
     /// This hub's replica of the store.
-    #[must_use]
     pub fn store(&self) -> &HubStore {
         &self.store
     }
 
     /// Saves snapshots without a request to the API.
-    #[must_use]
     pub fn saver(&self) -> &Arc<Saver> {
         &self.saver
     }
 
     /// When each cluster was last seen.
-    #[must_use]
     pub fn liveness(&self) -> &Arc<Liveness> {
         &self.liveness
     }
 
     /// The number of voters known to this hub.
-    #[must_use]
     pub fn voters(&self) -> usize {
         self.store.members().into_iter().filter(|member| member.role == fluvial_raft::Role::Voter).count()
     }
 
     /// Whether a membership change is under way. Until it ends, a quorum also needs a majority of the old voters.
-    #[must_use]
     pub fn is_changing_membership(&self) -> bool {
         Membership::is_changing(&self.store)
     }
 
     /// Subscribes to leadership changes.
-    #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.store.leadership()
     }
@@ -661,7 +651,6 @@ impl RunningHub {
 }
 
 /// Whether a directory holds a hub.
-#[must_use]
 pub fn is_hub(data_dir: &Path) -> bool {
     DataDirectory::new(data_dir).exists()
 }

@@ -70,9 +70,6 @@ pub struct RunningAgent {
 
 impl Agent {
     /// Opens the stores and starts the tasks. Needs no hub: existing assignments resume.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     pub fn start(config: AgentConfig) -> BoxFuture<'static, Result<RunningAgent, StartError>> {
         async move {
             own_files::close_to_users(&config.directories(), config.folder.as_deref());
@@ -238,19 +235,16 @@ fn spawn_reconciler(tasks: &mut JoinSet<()>, parts: &Parts, runner: Runner) {
 
 impl RunningAgent {
     /// The name of the agent's cluster.
-    #[must_use]
     pub fn cluster(&self) -> &str {
         &self.agent.cluster
     }
 
     /// Downloads the dataset of a reader pod. `None` for any other agent.
-    #[must_use]
     pub const fn downloader(&self) -> Option<&Downloader> {
         self.downloader.as_ref()
     }
 
     /// Watches the state of the hub connection.
-    #[must_use]
     pub fn state(&self) -> watch::Receiver<UplinkState> {
         self.state.clone()
     }

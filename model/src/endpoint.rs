@@ -135,7 +135,6 @@ impl Endpoint {
     pub const PATH_OPTION: &str = "ca_file";
 
     /// A whole location at the root of the tree, without options.
-    #[must_use]
     pub fn new(uri: Uri) -> Self {
         let (path, options, secrets, filter, folder_access) = Default::default();
         Self {
@@ -167,14 +166,12 @@ impl Endpoint {
     }
 
     /// The option `endpoint`: the address of the store's server. Empty for the store's default.
-    #[must_use]
     pub fn server(&self) -> &str {
         self.options.get("endpoint").map_or("", String::as_str)
     }
 
     /// The place that the endpoint's address and options name. `machine` is the machine that has a folder, or empty if
     /// that is unknown.
-    #[must_use]
     pub fn place(&self, machine: &str) -> Option<Place> {
         let uri = self.uri.to_string();
         let server = || place::server(&uri, &self.options, |key| self.secrets.contains_key(key));
@@ -196,7 +193,6 @@ impl Endpoint {
 
     /// Why an agent must not open the endpoint, such as when it asks for the agent's identity and the hub has not lent
     /// that for this access.
-    #[must_use]
     pub fn identity_refusal(&self, access: Access) -> Option<String> {
         let (lent, cluster) = self.identity.as_ref().map_or((None, None), |it| (it.lent, it.cluster.as_deref()));
         let is_refused = lending::asks(&self.uri, &self.options) && lent < Some(access);
@@ -216,13 +212,11 @@ impl Endpoint {
     }
 
     /// Whether a writable mount reads or writes this endpoint.
-    #[must_use]
     pub fn mount_access(&self, read_only_paths: &[String]) -> Access {
         if read_only_paths.contains(&self.path) { Access::Read } else { Access::Write }
     }
 
     /// Whether two endpoints are equal, apart from the identity and the folder access that the hub has filled in.
-    #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.uri == other.uri
             && *self
@@ -230,7 +224,6 @@ impl Endpoint {
     }
 
     /// The mount of the dataset's external engine.
-    #[must_use]
     pub fn engine() -> Self {
         Self::new(Uri::engine())
     }
@@ -242,7 +235,6 @@ impl Endpoint {
     }
 
     /// The key under which a secret's value is sent with the assignment.
-    #[must_use]
     pub fn secret_id(reference: &SecretKeySelector) -> String {
         format!("{}/{}/{}", reference.namespace, reference.name, reference.key)
     }
@@ -265,7 +257,6 @@ pub struct WorkerNodes {
 
 impl WorkerNodes {
     /// A short hash of the selector and tolerations, equal for datasets with the same constraints.
-    #[must_use]
     pub fn rule(&self) -> String {
         let constraints = serde_json::json!([self.required, self.tolerations]);
         short_hash(&constraints.to_string(), 16)
@@ -290,7 +281,6 @@ pub(crate) fn secrets(
 }
 
 /// The endpoint for a URI inside a Storage.
-#[must_use]
 pub fn storage_endpoint(storage: &Storage, uri: Uri) -> Endpoint {
     Endpoint {
         path: String::new(),
@@ -317,7 +307,6 @@ pub(crate) fn home_endpoint(home: &Home, storage: &Storage) -> Option<Endpoint> 
 
 /// The mounts of a dataset, as an agent opens them. Secrets come from the dataset's own namespace, or after a
 /// cutover from the Storage.
-#[must_use]
 pub fn mount_endpoints(dataset: &Dataset) -> Vec<Endpoint> {
     let endpoint = |(mount, uri): (Mount, Uri)| Endpoint {
         path: mount.tree_path().to_owned(),

@@ -62,7 +62,6 @@ pub const NATIVE_FIELDS: &[&str] =
     &["replicas", "runAs.*", "worker.replicas", "worker.enabled", "*.quota", "*.quotaList", "*.quotas[]"];
 
 /// The state of an assigned engine, for the Dataset's status.
-#[must_use]
 pub fn status(cluster: &str, work: &EngineWork, report: Option<&EngineReport>) -> EngineStatus {
     let starting = EngineReport::default();
     let report = report.filter(|report| report.engine == work.engine).unwrap_or(&starting);
@@ -91,7 +90,6 @@ pub fn status(cluster: &str, work: &EngineWork, report: Option<&EngineReport>) -
 pub const RESTARTED: &str = "EngineRestarted";
 
 /// The description of the latest component exit that is in `after` but not in `before`.
-#[must_use]
 pub fn new_exit<'a>(before: &[EngineStatus], after: &'a [EngineStatus]) -> Option<&'a str> {
     let is_new = |engine: &&EngineStatus| {
         let known = before.iter().find(|known| known.cluster == engine.cluster);
@@ -109,7 +107,6 @@ pub struct Summary {
 }
 
 /// Describes which engines serve a dataset. `fallbacks` has a [`fallback`] for each engine that is not used.
-#[must_use]
 pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
     let describe = |engine: &EngineStatus| {
         let EngineStatus { name, version, cluster, message, .. } = engine;
@@ -133,7 +130,6 @@ pub fn summary(engines: &[EngineStatus], fallbacks: &[String]) -> Summary {
 }
 
 /// A clause that names a runtime's fields without effect; empty if there are none.
-#[must_use]
 pub fn ignored(fields: &[String]) -> String {
     if fields.is_empty() { String::new() } else { format!(" (fields without effect: {})", fields.join(", ")) }
 }

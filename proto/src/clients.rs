@@ -35,7 +35,6 @@ macro_rules! client {
         pub struct $client(crate::$package::$module::$client<Channel>);
 
         impl $client {
-            #[must_use]
             pub fn new(channel: Channel) -> Self {
                 Self(crate::$package::$module::$client::new(channel))
             }

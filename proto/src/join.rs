@@ -22,13 +22,11 @@ pub const RETRY_DELAYS: [Duration; 3] = [Duration::from_millis(500), Duration::f
 pub struct JoinFailure(Box<Status>);
 
 impl JoinFailure {
-    #[must_use]
     pub fn code(&self) -> Code {
         self.0.code()
     }
 
     /// Whether the hub rejected the request. Otherwise the outcome is unknown, and repeating it may succeed.
-    #[must_use]
     pub fn is_refusal(&self) -> bool {
         use Code::{Aborted, Cancelled, DeadlineExceeded, Unavailable, Unknown};
         !matches!(self.code(), Unavailable | DeadlineExceeded | Cancelled | Unknown | Aborted)

@@ -34,7 +34,6 @@ pub const MAX_AGENT_MESSAGE: usize = 4 << 20;
 impl v1::Assign {
     /// Whether this fits in a message that an agent accepts. A larger message would end the session, and be sent again
     /// in the next session.
-    #[must_use]
     pub fn fits_in_a_message(&self) -> bool {
         // The enclosing message adds a tag and a length.
         prost::Message::encoded_len(self) + 16 <= MAX_AGENT_MESSAGE

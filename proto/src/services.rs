@@ -32,7 +32,6 @@ impl GrpcServices {
         Self { max_request_bytes, max_response_bytes, ..self }
     }
 
-    #[must_use]
     pub fn into_routes(self) -> Routes {
         self.routes.prepare()
     }

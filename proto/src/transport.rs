@@ -43,20 +43,17 @@ impl Connector {
     }
 
     /// A channel that connects at its first call.
-    #[must_use]
     pub fn connect_lazily(self, endpoint: &Endpoint) -> Channel {
         endpoint.connect_with_connector_lazy(tower::service_fn(self.0))
     }
 
     /// Creates a channel and connects it immediately.
-    #[must_use]
     pub fn connect(self, endpoint: Endpoint) -> BoxFuture<'static, Result<Channel, Error>> {
         async move { endpoint.connect_with_connector(tower::service_fn(self.0)).await }.boxed()
     }
 }
 
 /// Serves `services` on each of the `connections` until `shutdown` resolves.
-#[must_use]
 pub fn serve(
     services: GrpcServices,
     connections: BoxStream<'static, io::Result<Box<dyn Connection>>>,

@@ -36,7 +36,6 @@ pub struct Config {
 
 impl Config {
     /// The defaults for a node.
-    #[must_use]
     pub fn new(
         node_id: u64,
         cluster_id: impl Into<String>,

@@ -231,7 +231,6 @@ impl RaftStore {
     }
 
     /// Whether this node sees an unfinished membership change.
-    #[must_use]
     pub fn is_changing(&self) -> bool {
         membership::is_joint(&self.inner.membership())
     }
@@ -245,13 +244,11 @@ impl RaftStore {
     }
 
     /// This node's view of the membership.
-    #[must_use]
     pub fn members(&self) -> Vec<Member> {
         membership::list(&self.inner.membership(), self.inner.leadership.borrow().leader)
     }
 
     /// The node's current status.
-    #[must_use]
     pub fn metrics(&self) -> Metrics {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -272,13 +269,11 @@ impl RaftStore {
     }
 
     /// Subscribes to the node's failure state.
-    #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.inner.shared.health.failures()
     }
 
     /// Whether no disk write is in progress.
-    #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.inner.shared.health.is_idle()
     }
@@ -289,13 +284,11 @@ impl RaftStore {
     }
 
     /// The catalog's file, for read-only connections. It changes with [`Self::catalog_generation`].
-    #[must_use]
     pub fn catalog_path(&self) -> PathBuf {
         self.inner.shared.path()
     }
 
     /// Increases when a snapshot replaces the catalog file; existing connections must then be reopened.
-    #[must_use]
     pub fn catalog_generation(&self) -> u64 {
         self.inner.shared.generation()
     }

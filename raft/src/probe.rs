@@ -10,7 +10,6 @@ use crate::store::Store as _;
 
 impl RaftStore {
     /// What Raft reports of this node.
-    #[must_use]
     pub fn probe(&self) -> Probe {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -32,9 +31,6 @@ impl RaftStore {
     }
 
     /// A digest of the catalog's logical contents, and the log index it corresponds to.
-    ///
-    /// # Errors
-    /// On a database error.
     pub fn state_digest(&self) -> Result<StateDigest, crate::StoreError> {
         self.inner.shared.read(|db| {
             let mut digest = 0;

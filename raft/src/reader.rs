@@ -26,7 +26,6 @@ impl CatalogReader {
     }
 
     /// The connection, for queries of the projected tables.
-    #[must_use]
     pub fn tables(&self) -> &Connection {
         &self.0
     }

@@ -119,7 +119,6 @@ impl Replica {
     }
 
     /// Identifies the upstream store; empty until the first sync.
-    #[must_use]
     pub fn source(&self) -> String {
         self.lock().as_ref().map(|open| open.source.clone()).unwrap_or_default()
     }
@@ -156,9 +155,6 @@ impl Replica {
     }
 
     /// Starts a full resync into a new catalog file.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub async fn fill(&self) -> Result<Filling, StoreError> {
         let (dir, projection) = (Arc::clone(&self.dir), self.projection);
         blocking(move || {
@@ -192,13 +188,11 @@ impl Replica {
     }
 
     /// Subscribes to the failure state.
-    #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.shared.health.failures()
     }
 
     /// The failure that stopped writes to the catalog, if any.
-    #[must_use]
     pub fn failure(&self) -> Option<Failure> {
         self.shared.health.failure()
     }
@@ -209,7 +203,6 @@ impl Replica {
     }
 
     /// The space on the hubs' disks.
-    #[must_use]
     pub fn space(&self) -> Space {
         self.space.clone()
     }
@@ -240,7 +233,6 @@ impl Replica {
     }
 
     /// Whether no disk write is in progress.
-    #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.shared.health.is_idle()
     }
@@ -255,9 +247,6 @@ impl Replica {
     }
 
     /// The local value of `key`.
-    ///
-    /// # Errors
-    /// On a database error.
     pub fn get(&self, key: &str) -> Result<Option<KeyValue>, StoreError> {
         // Read on this thread: a point read of a cached page takes microseconds, less than a switch to the blocking
         // pool.
@@ -281,25 +270,21 @@ impl Replica {
     }
 
     /// The applied revision.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.shared.revision()
     }
 
     /// Subscribes to the applied revision.
-    #[must_use]
     pub fn revisions(&self) -> watch::Receiver<Revision> {
         self.shared.revisions()
     }
 
     /// The catalog's file, for read-only connections. It changes with [`Self::generation`].
-    #[must_use]
     pub fn path(&self) -> PathBuf {
         self.shared.path()
     }
 
     /// Increases when a resync replaces the catalog file.
-    #[must_use]
     pub fn generation(&self) -> u64 {
         self.shared.generation()
     }
@@ -387,9 +372,6 @@ fn source_of(db: &Connection) -> rusqlite::Result<String> {
 
 impl Filling {
     /// Adds a page of keys.
-    ///
-    /// # Errors
-    /// On a database error.
     pub async fn put(mut self, page: Vec<KeyValue>) -> Result<Self, StoreError> {
         blocking(move || {
             let txn = self.db.transaction().map_err(query::failed)?;
@@ -403,9 +385,6 @@ impl Filling {
     }
 
     /// Adds a page of audit records, in any order.
-    ///
-    /// # Errors
-    /// On a database error.
     pub async fn put_audit(mut self, page: Vec<(Revision, Vec<u8>)>) -> Result<Self, StoreError> {
         blocking(move || {
             let write = |db: &mut Connection| {
@@ -424,9 +403,6 @@ impl Filling {
     }
 
     /// Appends the records from [`Filling::put_audit`] in revision order; `decode` parses one revision's entries.
-    ///
-    /// # Errors
-    /// If the database or `decode` fails.
     pub async fn order_audit(
         mut self,
         decode: impl Fn(&[u8]) -> Result<Vec<audit::Entry>, StoreError> + Send + 'static,

@@ -135,9 +135,6 @@ impl Seeding {
     }
 
     /// Completes and syncs the directory. A store opened on it becomes leader.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn finish(self) -> Result<(), SeedError> {
         let Self { seed, db, path, .. } = self;
         let Seed { dir, node_id, cluster_id, address, revision, .. } = seed;

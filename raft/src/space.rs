@@ -142,7 +142,6 @@ impl Space {
     }
 
     /// The room on this hub's disk, if its file system reports it.
-    #[must_use]
     pub fn room(&self) -> Option<Room> {
         self.volume().map(|volume| volume.room())
     }
@@ -171,7 +170,6 @@ impl Space {
     }
 
     /// Whether space is low at any running hub, so that unused data should be removed soon.
-    #[must_use]
     pub fn is_low(&self) -> bool {
         self.rooms().iter().any(|(_, room)| room.is_low())
     }
@@ -196,7 +194,6 @@ impl Space {
 
     /// Whether an administrator may make a write that [`Self::admit_object`] has refused. It must add little. Such
     /// writes are unlimited while most hubs have room, and limited otherwise, because administrators run scripts too.
-    #[must_use]
     pub fn admits_repair(&self, bytes: u64, growth: u64) -> bool {
         if growth > SMALL_BYTES {
             return false;
@@ -255,7 +252,6 @@ impl Space {
     }
 
     /// Whether long reads of the catalog must end, because the write-ahead log that they hold is filling the disk.
-    #[must_use]
     pub fn is_held_by_readers(&self) -> bool {
         self.0.is_held_by_readers.load(Ordering::Relaxed)
     }

@@ -57,7 +57,6 @@ pub struct ListRequest {
 
 impl ListRequest {
     /// A request for at most `limit` items of about [`PAGE_BYTES`] in all.
-    #[must_use]
     pub fn page(limit: usize) -> Self {
         Self { limit: Some(limit), max_bytes: Some(PAGE_BYTES), ..Self::default() }
     }
@@ -155,7 +154,6 @@ pub struct Watch {
 
 impl Watch {
     /// A watch that pulls from `source`.
-    #[must_use]
     pub fn new(source: Box<dyn WatchSource>) -> Self {
         Self { source }
     }
@@ -169,7 +167,6 @@ impl Watch {
     }
 
     /// The revision up to which all events have been delivered. A new watch can resume from it.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.source.revision()
     }
@@ -242,9 +239,6 @@ pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
 }
 
 /// Whether a key may be stored.
-///
-/// # Errors
-/// As [`check_txn`].
 pub fn check_key(key: &str) -> Result<(), StoreError> {
     if key.is_empty() {
         return Err(StoreError::Malformed { reason: "the key is empty".into() });

@@ -174,9 +174,6 @@ impl Api {
     }
 
     /// Returns the rows of a query.
-    ///
-    /// # Errors
-    /// The hub's error message.
     pub fn query(&self, sql: &str) -> Result<Value, String> {
         let text = self.fluvial(&["query", "-o", "json", sql])?;
         Ok(serde_json::from_str(&text).expect("the query result should be JSON"))
@@ -481,9 +478,6 @@ impl Federation {
     }
 
     /// Makes one linearizable read from a hub.
-    ///
-    /// # Errors
-    /// As [`Federation::read_on`].
     pub fn serves(&self, hub: usize) -> Result<(), String> {
         self.read_on(hub, "/api/v1/namespaces/default").map(drop)
     }

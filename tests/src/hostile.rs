@@ -20,7 +20,6 @@ use tokio_rustls::client::TlsStream;
 use crate::connection::{Call, Connection, Protocol};
 
 /// A process's RSS in bytes.
-#[must_use]
 pub fn resident(process: u32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("the process should be running");
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("the process status should have VmRSS");
@@ -30,21 +29,16 @@ pub fn resident(process: u32) -> u64 {
 }
 
 /// How many files and sockets a process has open.
-#[must_use]
 pub fn open_files(process: u32) -> usize {
     std::fs::read_dir(format!("/proc/{process}/fd")).expect("the process should be running").count()
 }
 
 /// A loopback source address distinct from the well-behaved client's. `number` starts at 0.
-#[must_use]
 pub fn source(number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1 + number))
 }
 
 /// Connects to `HOST:PORT` from `source`.
-///
-/// # Errors
-/// If the system or the hub refuses.
 pub async fn connect_from(source: IpAddr, address: &str) -> Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -53,9 +47,6 @@ pub async fn connect_from(source: IpAddr, address: &str) -> Result<TcpStream> {
 }
 
 /// Opens a TLS connection from the address `source`, for the given HTTP version.
-///
-/// # Errors
-/// If the hub refuses.
 pub async fn tls_from(
     source: IpAddr,
     address: &str,
@@ -78,7 +69,6 @@ pub struct WellBehavedClient {
 
 impl WellBehavedClient {
     /// Starts calling the hub at `HOST:PORT`.
-    #[must_use]
     pub fn start(address: &str, kubeconfig: &Path) -> Self {
         const EVERY: Duration = Duration::from_millis(100);
         let tls = crate::connection::kubeconfig_tls(kubeconfig).expect("the kubeconfig should be valid");
@@ -120,7 +110,6 @@ async fn honest(address: &str, tls: &ClientConfig) -> Result<()> {
 }
 
 /// A GET request.
-#[must_use]
 pub fn get(path: &str) -> Call {
     Call { method: Method::GET, path: path.to_owned(), content_type: "application/json", body: Bytes::new() }
 }
@@ -144,7 +133,6 @@ pub mod flag {
 }
 
 /// Builds an HTTP/2 frame.
-#[must_use]
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("the frame length fits in u32").to_be_bytes();
     let mut frame = vec![length[1], length[2], length[3], kind, flags];
@@ -154,7 +142,6 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The headers of `GET /version`, in HPACK without a table or Huffman codes (RFC 7541).
-#[must_use]
 pub fn get_version() -> Vec<u8> {
     // Indexed: GET, https. Literal names by index: :path (4) and :authority (1).
     let mut block = vec![0x82, 0x87];
@@ -166,7 +153,6 @@ pub fn get_version() -> Vec<u8> {
 }
 
 /// A never-indexed HPACK header of the given length.
-#[must_use]
 pub fn padding(bytes: usize) -> Vec<u8> {
     let mut block = vec![0x10, 1, b'x', 0x7f];
     // HPACK encodes an integer of 127 or more as the remainder above 127, in groups of seven bits.

@@ -422,7 +422,6 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 }
 
 /// The report that an agent would send after completing the work.
-#[must_use]
 pub fn done(work: &Work) -> Option<Report> {
     let totals = Totals { files: 1000, directories: 10, bytes: 1 << 30 };
     match work {

@@ -255,7 +255,6 @@ impl Minio {
     }
 
     /// Replaces the placeholders in a `deploy/examples` file with this server's address and keys.
-    #[must_use]
     pub fn fill_in(&self, example: &str) -> String {
         example
             .replace("https://s3.example.org", &self.endpoint)

@@ -41,7 +41,6 @@ pub struct RunningServer {
 
 impl RunningServer {
     /// The listen address.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }

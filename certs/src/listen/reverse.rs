@@ -79,9 +79,6 @@ async fn forward(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'stat
 
 /// Serves requests with `handler` on a connection that this side dialled for `purpose`, until either side closes it or
 /// the future is dropped. Returns whether any request arrived; if not, the peer did not expect the connection.
-///
-/// # Errors
-/// If the purpose is longer than 255 bytes or cannot be sent.
 pub async fn answer(
     stream: tokio_rustls::client::TlsStream<Stream>,
     purpose: &str,

@@ -64,9 +64,6 @@ pub async fn request(mut stream: client::TlsStream<Stream>, message: &[u8]) -> i
 }
 
 /// Joins a splice that another peer has asked for, and returns the bare connection to that peer.
-///
-/// # Errors
-/// What the network reports.
 pub async fn join(mut stream: client::TlsStream<Stream>, message: &[u8]) -> io::Result<Stream> {
     send(&mut stream, message).await?;
     Ok(stream.into_inner().0)

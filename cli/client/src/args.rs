@@ -43,7 +43,6 @@ pub(crate) fn namespace_flag(namespace: &str, usual: &str) -> String {
 
 /// Lets every command take `-n` and `-A`, so that a script or an alias can always pass them. As in kubectl, the two
 /// options have no effect on objects that have no namespace.
-#[must_use]
 pub fn accept_namespaces(command: Command) -> Command {
     if command.has_subcommands() {
         return command.mut_subcommands(accept_namespaces);

@@ -65,7 +65,6 @@ pub enum Failure {
 
 impl Failure {
     /// The HTTP status code, if the hub refused the request.
-    #[must_use]
     pub fn code(&self) -> Option<u16> {
         match self {
             Self::Refused(status) => Some(status.code),
@@ -122,9 +121,6 @@ pub fn explain_absence(why: &'static str) {
 }
 
 /// The path of the kubeconfig that [`connect`] would use.
-///
-/// # Errors
-/// If there is none.
 pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
     if let Some(why) = ABSENCE.get() {
         bail!(*why);
@@ -133,9 +129,6 @@ pub fn kubeconfig(named: Option<PathBuf>) -> Result<PathBuf> {
 }
 
 /// Connects to the hub that the kubeconfig names or, if that hub does not answer, to another hub of its fleet.
-///
-/// # Errors
-/// If there is none, or it cannot be used.
 pub async fn connect(named: Option<PathBuf>) -> Result<Client> {
     connect_to(named, None).await
 }
@@ -274,9 +267,6 @@ impl Call<'_> {
 }
 
 /// Makes a call with retries, and returns the response with its body unread.
-///
-/// # Errors
-/// See [`Failure`].
 pub async fn open(client: &Client, call: Call<'_>) -> Result<Response<Body>, Failure> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let mut attempt = 0;
@@ -294,9 +284,6 @@ pub async fn open(client: &Client, call: Call<'_>) -> Result<Response<Body>, Fai
 }
 
 /// Makes a call and reads its answer.
-///
-/// # Errors
-/// See [`Failure`].
 pub(crate) async fn bytes(client: &Client, call: Call<'_>) -> Result<Vec<u8>, Failure> {
     let path = call.path;
     let answer = open(client, call).await?;
@@ -304,9 +291,6 @@ pub(crate) async fn bytes(client: &Client, call: Call<'_>) -> Result<Vec<u8>, Fa
 }
 
 /// Reads JSON; `accept` is [`JSON`] or [`TABLE`].
-///
-/// # Errors
-/// See [`Failure`].
 pub async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Value, Failure> {
     let text = bytes(client, Call { method: Method::GET, path, content: None, accept }).await?;
     serde_json::from_slice(&text).map_err(|error| Failure::Answer { path: path.to_owned(), source: error.into() })
@@ -314,9 +298,6 @@ pub async fn get(client: &Client, path: &str, accept: &'static str) -> Result<Va
 
 /// Sends a request with an optional JSON body, given with its media type. Prints the hub's warnings, and returns the
 /// JSON response.
-///
-/// # Errors
-/// See [`Failure`].
 pub async fn write(
     client: &Client,
     method: Method,
@@ -348,9 +329,6 @@ fn warn_once(text: &str) {
 }
 
 /// Posts a JSON body and returns the response text.
-///
-/// # Errors
-/// With the hub's error message.
 pub async fn post(client: &Client, path: &str, body: &Value) -> Result<String> {
     let content = Some((JSON, serde_json::to_vec(body).context("writing the request")?));
     let text = bytes(client, Call { method: Method::POST, path, content, accept: "*/*" }).await?;
@@ -375,9 +353,6 @@ pub(crate) fn with_query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a st
 }
 
 /// Writes a file that only its owner may read, because it contains a key.
-///
-/// # Errors
-/// If it cannot be written.
 pub fn write_private(path: &Path, text: &str) -> Result<()> {
     if let Some(folder) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;

@@ -119,9 +119,6 @@ pub enum Command {
 
 impl Command {
     /// The generic command, if the user called one of the verbs that [`nouns::add_verbs`] added.
-    ///
-    /// # Errors
-    /// If its arguments are invalid.
     pub fn from_noun_and_verb(matches: &ArgMatches) -> Result<Option<Self>, clap::Error> {
         Ok(Some(match nouns::generic(matches) {
             Some(("get", verb)) => Self::Get(FromArgMatches::from_arg_matches(verb)?),
@@ -134,7 +131,6 @@ impl Command {
     }
 
     /// Whether the command starts a local fleet if none is configured.
-    #[must_use]
     pub fn starts_fleet(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.has_locations(),
@@ -147,7 +143,6 @@ impl Command {
     }
 
     /// Whether a command that may start a local fleet is a dry run, which must not leave that fleet running.
-    #[must_use]
     pub const fn is_dry_run(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.is_dry_run(),
@@ -160,7 +155,6 @@ impl Command {
     }
 
     /// Whether the command leaves work behind that goes on for as long as its fleet runs.
-    #[must_use]
     pub const fn leaves_work(&self) -> bool {
         match self {
             Self::Sync(arguments) => arguments.goes_on() && !arguments.is_dry_run(),
@@ -170,7 +164,6 @@ impl Command {
     }
 
     /// Whether the command runs until the user ends it, even if its fleet is stopped meanwhile.
-    #[must_use]
     pub const fn is_interactive(&self) -> bool {
         matches!(self, Self::Ui(_) | Self::Watch(_) | Self::Edit(_))
     }

@@ -131,7 +131,6 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
 }
 
 /// The tips for a command line that was meant for another tool, or that gives a location in place of a dataset's name.
-#[must_use]
 pub fn tips_for_guess(root: &Command, words: &[OsString]) -> Vec<String> {
     let words: Option<Vec<&str>> = words.iter().skip(1).map(|word| word.to_str()).collect();
     guesses::tips(root, &words.unwrap_or_default())

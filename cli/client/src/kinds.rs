@@ -28,9 +28,6 @@ pub(crate) struct Kinds(Vec<Kind>);
 
 impl Kinds {
     /// Runs API discovery.
-    ///
-    /// # Errors
-    /// If the API call fails.
     pub(crate) async fn discover(client: &Client) -> Result<Self, Failure> {
         let mut lists = vec![client::get(client, "/api/v1", JSON).await?];
         let groups = client::get(client, "/apis", JSON).await?;

@@ -60,9 +60,6 @@ fn warn_once(subject: &str, unknown: &[Unknown]) {
 }
 
 /// Reads an object; `None` if it does not exist.
-///
-/// # Errors
-/// If the API call fails.
 pub async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> Result<Option<R>> {
     match client::get(client, &path(&R::INFO, namespace, Some(name)), JSON).await {
         Ok(object) => decode(&object).map(Some),
@@ -72,9 +69,6 @@ pub async fn get<R: Resource>(client: &Client, namespace: &str, name: &str) -> R
 }
 
 /// Lists all objects of a kind in a namespace.
-///
-/// # Errors
-/// If the API call fails.
 pub async fn list<R: Resource>(client: &Client, namespace: &str) -> Result<Vec<R>> {
     list_at(client, &path(&R::INFO, namespace, None)).await
 }
@@ -92,9 +86,6 @@ async fn list_at<R: Resource>(client: &Client, path: &str) -> Result<Vec<R>> {
 }
 
 /// All objects of a cluster-scoped kind, by name.
-///
-/// # Errors
-/// If the API call fails.
 pub async fn by_name<R: Resource>(client: &Client) -> Result<BTreeMap<String, R>> {
     let all = list::<R>(client, "").await?;
     Ok(all.into_iter().map(|object| (object.meta().name.clone(), object)).collect())

@@ -43,9 +43,6 @@ pub(crate) enum Listing {
 }
 
 /// Prints text with its control characters escaped, and ends its last line.
-///
-/// # Errors
-/// See [`write()`].
 pub fn print(text: &str) -> Result<()> {
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     write((plain_lines(text) + end).as_bytes())
@@ -75,9 +72,6 @@ impl CreateOutput {
     }
 
     /// Prints `line`, or the object if requested.
-    ///
-    /// # Errors
-    /// See [`write()`].
     pub(crate) fn print<R: Resource>(self, line: &str, object: &R) -> Result<()> {
         self.print_value(line, &format!("{}/{}", kind_name(&R::INFO), object.meta().name), || {
             object.to_value().context("writing the object")
@@ -85,9 +79,6 @@ impl CreateOutput {
     }
 
     /// Like `print`, for a value that is not an API object.
-    ///
-    /// # Errors
-    /// See [`write()`].
     pub(crate) fn print_value(self, line: &str, name: &str, object: impl FnOnce() -> Result<Value>) -> Result<()> {
         match self.form {
             None => print(line),
@@ -104,9 +95,6 @@ fn kind_name(info: &KindInfo) -> String {
 }
 
 /// Prints a value as JSON or YAML.
-///
-/// # Errors
-/// See [`write()`].
 pub fn value(value: &Value, form: Form) -> Result<()> {
     match form {
         Form::Yaml => print(&yaml(value)?),
@@ -117,9 +105,6 @@ pub fn value(value: &Value, form: Form) -> Result<()> {
 }
 
 /// Formats a value as YAML.
-///
-/// # Errors
-/// If serialization fails.
 pub(crate) fn yaml(value: &Value) -> Result<String> {
     // The library writes YAML 1.2 and cannot be told to quote a string, while kubectl reads YAML 1.1, where `yes` is a
     // boolean. Such strings are written between two markers, which then become quotes.

@@ -4,9 +4,6 @@ use anyhow::{Context as _, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Resolves on the first SIGINT or SIGTERM after this call.
-///
-/// # Errors
-/// If the signal handlers cannot be installed.
 pub fn shutdown_signal() -> Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listening for SIGINT")?;
@@ -20,9 +17,6 @@ pub fn shutdown_signal() -> Result<impl Future<Output = ()>> {
 
 /// Makes SIGHUP harmless for the rest of the process. restic sends it to the holder of a repository lock to see whether
 /// that process is alive. Unlike `SIG_IGN`, a handler is not inherited by the programs that an agent starts.
-///
-/// # Errors
-/// If the handler cannot be installed.
 pub fn survive_hangup() -> Result<()> {
     // Tokio keeps its handler after the stream is dropped.
     signal(SignalKind::hangup()).map(drop).context("listening for SIGHUP")

@@ -23,9 +23,6 @@ pub(crate) fn read(directory: &Path, hash: &BlockHash) -> io::Result<Option<Vec<
 
 /// Writes a block as a file, for a running process of an earlier release. It is not synced, because a power failure
 /// ends that process too.
-///
-/// # Errors
-/// If the disk fails.
 pub fn write(directory: &Path, block: &[u8]) -> io::Result<()> {
     let hash = BlockHash::of(block);
     if read(directory, &hash)?.is_some() {

@@ -82,30 +82,22 @@ fn room_on_disk(directory: &Path) -> io::Result<u64> {
 
 impl BlockDatabase {
     /// Opens the database in `directory`, and creates the directory.
-    ///
-    /// # Errors
-    /// If the directory cannot be created.
     pub fn open(directory: &Path, access: Access) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let (repairing, readers, writer, damage) = Default::default();
         Ok(Self { directory: directory.to_owned(), access, repairing, readers, writer, damage, room: room_on_disk })
     }
 
-    #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
     /// How often damage has been found. Whoever remembers which blocks exist must forget that when this changes.
-    #[must_use]
     pub fn damage_count(&self) -> u64 {
         self.damage.load(Ordering::Relaxed)
     }
 
     /// The block with this hash; `None` if it is missing or damaged.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub fn get(&self, hash: &BlockHash) -> io::Result<Option<Stored>> {
         let find = || self.read(|connection| table::find(connection, hash));
         let found = find()?;
@@ -144,17 +136,11 @@ impl BlockDatabase {
     }
 
     /// Records that these blocks, as far as they exist, were used at `time`.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub fn touch(&self, hashes: &[BlockHash], time: SystemTime) -> io::Result<()> {
         self.write(&|connection| table::touch(connection, hashes, time))
     }
 
     /// Visits each block with the time of its last use. A damaged block shows up under the hash of what it has become.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub fn for_each(&self, mut visit: impl FnMut(BlockHash, SystemTime)) -> io::Result<()> {
         let mut after = 0;
         loop {
@@ -167,18 +153,12 @@ impl BlockDatabase {
 
     /// Removes those of the blocks that were last used no later than `unused_since`, and gives their space back to the
     /// file system. Returns their number.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub fn remove(&self, hashes: &[BlockHash], unused_since: SystemTime) -> io::Result<usize> {
         let remove = |hashes| self.write(&|connection| table::remove(connection, hashes, unused_since));
         hashes.chunks(BATCH_BLOCKS).map(remove).sum()
     }
 
     /// About how much space the blocks take that `owner` was the first to put.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub fn bytes_of(&self, owner: &str) -> io::Result<u64> {
         self.read(|connection| table::bytes_of(connection, owner))
     }
@@ -198,9 +178,6 @@ impl BlockDatabase {
 
     /// Moves the blocks that an earlier release has left in files into the database, and finishes a repair that was
     /// interrupted or lacked room. Returns the number of files. An interruption loses nothing.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub fn take_over(&self) -> io::Result<usize> {
         if self.directory.join(DAMAGED).exists() {
             let _alone = self.repairing.write().ignore_poison();

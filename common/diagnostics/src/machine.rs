@@ -42,7 +42,6 @@ pub async fn measure(name: &str, directories: &[PathBuf], serves_mounts: bool) -
 
 /// The most memory that this process can use: the least of the machine's memory, the limits of its control groups, and
 /// its resource limits.
-#[must_use]
 pub fn memory_limit() -> Option<u64> {
     memory_limit_in(&|path| std::fs::read_to_string(path).unwrap_or_default())
 }

@@ -42,7 +42,6 @@ pub struct Trace(u128);
 
 impl Trace {
     /// The trace of the operation with this uid. Returns `None` if tracing is off or `uid` is not a UUID.
-    #[must_use]
     pub fn of(uid: &str) -> Option<Self> {
         SPANS.get()?;
         let digits = uid.replace('-', "");
@@ -52,18 +51,15 @@ impl Trace {
         u128::from_str_radix(&digits, 16).ok().map(Self)
     }
 
-    #[must_use]
     pub const fn command_span(self) -> u64 {
         self.0 as u64
     }
 
-    #[must_use]
     pub const fn operation_span(self) -> u64 {
         (self.0 >> 64) as u64
     }
 
     /// Starts a span as a child of the operation's span.
-    #[must_use]
     pub fn span(self, name: &str) -> Span {
         let (id, parent) = (rand::random(), Some(self.operation_span()));
         Span { trace: self, id, parent, name: name.to_owned(), start: Timestamp::now(), attributes: Vec::new() }
@@ -114,7 +110,6 @@ fn attribute(key: &str, value: &Value) -> Value {
     json!({ "key": key, "value": value })
 }
 
-#[must_use]
 pub fn is_enabled() -> bool {
     SPANS.get().is_some()
 }

@@ -19,9 +19,6 @@ const ANSWER: Duration = Duration::from_secs(60);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A client for the API server of `config`.
-///
-/// # Errors
-/// When `config` has certificates or credentials that cannot be used.
 pub fn client(config: Config) -> Result<Client, kube::Error> {
     answered_within(ANSWER, config)
 }
@@ -35,7 +32,6 @@ pub fn read_kubeconfig(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
 }
 
 /// Reduces a syntax error to its position. The parser quotes the lines around it, which may hold a token or a key.
-#[must_use]
 pub fn without_excerpt(error: KubeconfigError) -> KubeconfigError {
     let KubeconfigError::Parse(error) = error else { return error };
     let position = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
@@ -44,9 +40,6 @@ pub fn without_excerpt(error: KubeconfigError) -> KubeconfigError {
 }
 
 /// The settings of a kubeconfig's current context, with the proxy for its server.
-///
-/// # Errors
-/// As [`current_context`] and [`choose_proxy`].
 pub fn config(file: &Kubeconfig) -> Result<Config, KubeconfigError> {
     let mut config = current_context(file)?;
     choose_proxy(&mut config)?;
@@ -98,9 +91,6 @@ fn proxy_uri(url: &str) -> Result<http::Uri, KubeconfigError> {
 }
 
 /// Sets the proxy that the environment names for the server of `config`, unless the kubeconfig has named a proxy.
-///
-/// # Errors
-/// If the proxy's URL is invalid.
 pub fn choose_proxy(config: &mut Config) -> Result<(), KubeconfigError> {
     if config.proxy_url.is_none() {
         let server = &config.cluster_url;

@@ -111,21 +111,18 @@ fn wall_and_trusted() -> (SystemTime, SystemTime) {
 }
 
 /// The time that decides whether something is old enough to be deleted. It is never later than the wall clock's.
-#[must_use]
 pub fn for_deletions() -> SystemTime {
     let (wall, trusted) = wall_and_trusted();
     wall.min(trusted)
 }
 
 /// The time to store with something that will be deleted by its age. It is never earlier than the wall clock's.
-#[must_use]
 pub fn for_records() -> SystemTime {
     let (wall, trusted) = wall_and_trusted();
     wall.max(trusted)
 }
 
 /// Whether the wall clock is trusted, because it has not jumped, has returned, or has kept its new time long enough.
-#[must_use]
 pub fn is_settled() -> bool {
     update().1.is_none_or(|state| state.jump == 0)
 }

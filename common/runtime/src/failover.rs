@@ -47,7 +47,6 @@ impl Health {
     }
 
     /// Whether the place has failed and has not delivered since.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.state().outage.is_some()
     }

@@ -46,7 +46,6 @@ macro_rules! known_bug {
 
 #[cfg(not(debug_assertions))]
 #[doc(hidden)]
-#[must_use]
 pub const fn none_is_shipped() -> bool {
     false
 }

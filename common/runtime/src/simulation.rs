@@ -72,21 +72,12 @@ impl Bug {
 /// A connection's byte stream.
 pub trait Bytes: AsyncRead + AsyncWrite + Send + Sync + Unpin {
     /// The remote address.
-    ///
-    /// # Errors
-    /// On a socket error.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
 
     /// Sets `TCP_NODELAY`.
-    ///
-    /// # Errors
-    /// On a socket error.
     fn set_nodelay(&self, at_once: bool) -> io::Result<()>;
 
     /// Sets `TCP_QUICKACK`. A simulated connection has no acknowledgements.
-    ///
-    /// # Errors
-    /// On a socket error.
     fn set_quickack(&self, _at_once: bool) -> io::Result<()> {
         Ok(())
     }
@@ -164,7 +155,6 @@ pub fn with<T>(ask: impl FnOnce(&dyn Simulation) -> T) -> Option<T> {
 }
 
 /// Whether this thread runs a simulation.
-#[must_use]
 pub fn running() -> bool {
     with(|_| ()).is_some()
 }
@@ -178,7 +168,6 @@ pub async fn disk_time() {
 }
 
 /// Whether this bug is injected.
-#[must_use]
 pub fn bug(bug: Bug) -> bool {
     with(|simulation| simulation.bug() == Some(bug)).unwrap_or(false)
 }

@@ -24,9 +24,6 @@ fn stream(tcp: TcpStream) -> Stream {
 }
 
 /// Connects to `address` (`HOST:PORT`).
-///
-/// # Errors
-/// On a network error.
 pub async fn connect(address: &str) -> io::Result<Stream> {
     #[cfg(debug_assertions)]
     if let Some(connecting) = crate::simulation::with(|simulation| simulation.connect(address)) {
@@ -50,9 +47,6 @@ impl From<TcpListener> for Listener {
 
 impl Listener {
     /// The listening address.
-    ///
-    /// # Errors
-    /// On a socket error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(listener) => listener.local_addr(),

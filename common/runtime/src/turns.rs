@@ -41,7 +41,6 @@ pub struct Turn {
 
 impl Turns {
     /// Creates a semaphore in which one tenant may take all places, as long as no other tenant waits.
-    #[must_use]
     pub fn new(places: usize) -> Self {
         Self(Arc::new(Mutex::new(State { free: places, keeps_headroom: false, sequence: 0, tenants: BTreeMap::new() })))
     }
@@ -49,14 +48,12 @@ impl Turns {
     /// Creates a semaphore that keeps places free for newcomers, so that they seldom wait for slow work to end. A
     /// tenant gets another place only while it holds fewer than are free. The first tenant thus gets half of the
     /// places, and the next gets half of the rest.
-    #[must_use]
     pub fn with_headroom(places: usize) -> Self {
         let turns = Self::new(places);
         turns.state().keeps_headroom = true;
         turns
     }
 
-    #[must_use]
     pub fn free(&self) -> usize {
         self.state().free
     }

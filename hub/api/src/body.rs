@@ -88,7 +88,6 @@ pub async fn read_document(body: Body, headers: &HeaderMap, memory: &Account) ->
 
 impl Received {
     /// Releases the body and its permit, and returns the reservation for what was parsed from it.
-    #[must_use]
     pub fn into_reservation(self) -> Option<Reservation> {
         self.memory
     }

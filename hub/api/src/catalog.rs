@@ -73,7 +73,6 @@ pub struct QueryEngine {
 
 impl QueryEngine {
     /// An engine over the catalog of `source`. Files are opened when they are needed.
-    #[must_use]
     pub fn open(source: Arc<dyn CatalogSource>, limits: Limits) -> Self {
         Self {
             source,
@@ -88,18 +87,15 @@ impl QueryEngine {
 
     /// A handle to this engine for the statements of the user who has this account. One user alone may occupy half of
     /// the connections.
-    #[must_use]
     pub fn for_user(&self, memory: Account) -> Self {
         Self { memory, ..self.clone() }
     }
 
-    #[must_use]
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
     /// An engine over the same data, with its own limits and connections.
-    #[must_use]
     pub fn with_limits(&self, limits: Limits) -> Self {
         Self { files: self.files.clone(), ..Self::open(Arc::clone(&self.source), limits) }
     }
@@ -117,16 +113,12 @@ impl QueryEngine {
     }
 
     /// The outages of Storages that the statuses of some datasets do not show yet.
-    ///
-    /// # Errors
-    /// If the catalog cannot be read.
     pub async fn pending_outages(&self) -> Result<Vec<PendingOutage>, QueryError> {
         let (outages, source) = (Arc::clone(&self.outages), Arc::clone(&self.source));
         fluvial_runtime::spawn_blocking(move || outages.pending(&*source)).await.map_err(|_| QueryError::Ended)?
     }
 
     /// The tables and their columns.
-    #[must_use]
     pub fn schema(&self) -> Value {
         let column = |it: &Column| json!({ "name": it.name, "type": it.kind.as_str(), "description": it.description });
         let table = |it: &Table| {
@@ -137,17 +129,11 @@ impl QueryEngine {
     }
 
     /// Runs one statement on this replica's applied state, with rows filtered by `row_filter`.
-    ///
-    /// # Errors
-    /// See [`QueryError`].
     pub async fn query(&self, sql: &str, format: Format, row_filter: &RowFilter) -> Result<Answer, QueryError> {
         self.query_with(DEFAULT_RULES, sql, format, row_filter).await
     }
 
     /// Like [`Self::query`], but a statement that does not choose its own rules is run under `rules`.
-    ///
-    /// # Errors
-    /// See [`QueryError`].
     pub async fn query_with(
         &self,
         rules: Rules,
@@ -164,9 +150,6 @@ impl QueryEngine {
 
     /// Like [`Self::query`], but also returns a warning if the statement does not choose its rules and PostgreSQL's
     /// rules would give other rows than the default rules.
-    ///
-    /// # Errors
-    /// See [`QueryError`].
     pub async fn query_and_compare(
         &self,
         sql: &str,
@@ -204,9 +187,6 @@ impl QueryEngine {
 
     /// Compiles one statement and lets `read` bind and run it, until the time limit or until `cancelled` is set. `read`
     /// must limit the rows and bytes that it keeps.
-    ///
-    /// # Errors
-    /// See [`QueryError`].
     pub async fn read<T: Send + 'static>(
         &self,
         sql: &str,
@@ -218,9 +198,6 @@ impl QueryEngine {
     }
 
     /// Like [`Self::read`], for a statement that the caller has already translated.
-    ///
-    /// # Errors
-    /// See [`QueryError`].
     pub async fn read_translated<T: Send + 'static>(
         &self,
         translation: Translation,

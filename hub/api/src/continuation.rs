@@ -28,9 +28,6 @@ fn context(prefix: &str) -> String {
 
 impl Continuation {
     /// Encodes the token for the collection under `prefix`.
-    ///
-    /// # Errors
-    /// If encryption fails.
     pub fn seal(&self, vault: &Vault, prefix: &str) -> Result<String, ApiError> {
         let failed = |why: String| ApiError::Internal { message: format!("encrypting a continue token: {why}") };
         let plain = serde_json::to_vec(self).map_err(|error| failed(error.to_string()))?;

@@ -83,9 +83,6 @@ fn may_delete(kind: &Kind) -> Result<(), ApiError> {
 }
 
 /// `DELETE` of one object.
-///
-/// # Errors
-/// See [`delete_object`].
 pub async fn delete(
     state: &ApiState,
     target: &Target,

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use super::definitions;
 
 /// Each API group except the core group, with its version, in the order of the table of kinds.
-#[must_use]
 pub fn groups() -> Vec<(&'static str, &'static str)> {
     let mut groups: Vec<(&str, &str)> = Vec::new();
     for kind in KINDS.iter().filter(|kind| !kind.info.group.is_empty()) {
@@ -26,7 +25,6 @@ pub fn kinds_of<'a>(group: &'a str, version: &'a str) -> impl Iterator<Item = &'
 }
 
 /// The verbs that a kind supports.
-#[must_use]
 pub fn verbs(info: &KindInfo) -> &'static [&'static str] {
     match info.writers {
         Writers::Users => &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"],
@@ -36,7 +34,6 @@ pub fn verbs(info: &KindInfo) -> &'static [&'static str] {
 }
 
 /// `/version`
-#[must_use]
 pub fn version() -> Value {
     // The Kubernetes version tells clients what API behaviour to expect. The build metadata has Fluvial's version.
     json!({
@@ -48,7 +45,6 @@ pub fn version() -> Value {
 }
 
 /// `/api`
-#[must_use]
 pub fn core_versions() -> Value {
     json!({ "kind": "APIVersions", "apiVersion": "v1", "versions": ["v1"], "serverAddressByClientCIDRs": [] })
 }
@@ -59,14 +55,12 @@ fn group_value(group: &str, version: &str) -> Value {
 }
 
 /// `/apis`
-#[must_use]
 pub fn group_list() -> Value {
     let groups: Vec<Value> = groups().iter().map(|(group, version)| group_value(group, version)).collect();
     json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
 }
 
 /// `/apis/GROUP`, if there is such a group.
-#[must_use]
 pub fn group(name: &str) -> Option<Value> {
     let (group, version) = groups().into_iter().find(|(group, _)| *group == name)?;
     let mut value = group_value(group, version);
@@ -76,7 +70,6 @@ pub fn group(name: &str) -> Option<Value> {
 }
 
 /// `/api/v1` or `/apis/GROUP/VERSION`, if there is such a version.
-#[must_use]
 pub fn resource_list(group: &str, version: &str) -> Option<Value> {
     let mut resources = Vec::new();
     let mut group_version = None;

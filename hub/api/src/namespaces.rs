@@ -74,13 +74,11 @@ impl Namespaces {
     }
 
     /// The cached mod revision of a namespace that exists and is not terminating.
-    #[must_use]
     pub fn active_revision(&self, name: &str) -> Option<Revision> {
         self.with_cache(|known| known.active.get(name).copied()).flatten()
     }
 
     /// Whether a namespace is known to have no quota.
-    #[must_use]
     pub fn is_unlimited(&self, name: &str) -> bool {
         self.with_cache(|known| !known.quotas.contains_key(name)).unwrap_or_default()
     }

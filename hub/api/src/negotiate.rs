@@ -18,7 +18,6 @@ fn accepted(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 }
 
 /// Whether `Accept` explicitly names the media type.
-#[must_use]
 pub fn accepts(headers: &HeaderMap, media: &str) -> bool {
     accepted(headers).any(|value| value.contains(media))
 }
@@ -62,7 +61,6 @@ fn served(range: &str) -> Option<Shape> {
 }
 
 /// The media type of a body, without parameters, lower-case; empty if none was named.
-#[must_use]
 pub fn content_type(headers: &HeaderMap) -> String {
     let value = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()

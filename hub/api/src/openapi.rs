@@ -19,7 +19,6 @@ fn path_of(group: &str, version: &str) -> String {
 
 /// `/openapi/v3`: the document index, with hashes for client caching. Built once, because every `kubectl apply`
 /// requests it and building it generates every document.
-#[must_use]
 pub fn index() -> &'static Value {
     static INDEX: LazyLock<Value> = LazyLock::new(make_index);
     &INDEX
@@ -39,7 +38,6 @@ fn make_index() -> Value {
 }
 
 /// The document of one group and version, if there is such a version.
-#[must_use]
 pub fn document(group: &str, version: &str) -> Option<Value> {
     let mut schemas = Map::new();
     let mut paths = Map::new();
@@ -60,7 +58,6 @@ pub fn document(group: &str, version: &str) -> Option<Value> {
 }
 
 /// `/openapi/v2` as JSON: the schemas, without paths.
-#[must_use]
 pub fn version_2() -> &'static str {
     static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
         let mut definitions = Map::new();
@@ -125,7 +122,6 @@ struct Info {
 }
 
 /// OpenAPI v2 as a protobuf message, without any schemas.
-#[must_use]
 pub fn version_2_message() -> Vec<u8> {
     let info = Info { title: "Fluvial".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
     Document { swagger: "2.0".to_owned(), info: Some(info) }.encode_to_vec()

@@ -46,7 +46,6 @@ impl Options {
     }
 
     /// The same parameters without `limit` and `continue`, for a list that is returned in one page.
-    #[must_use]
     pub fn without_paging(&self) -> Self {
         let mut values = self.values.clone();
         values.retain(|key, _| !["limit", "continue"].contains(&key.as_str()));
@@ -54,7 +53,6 @@ impl Options {
     }
 
     /// A parameter's text, if it is present and not empty.
-    #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
@@ -92,9 +90,6 @@ impl Options {
     }
 
     /// `resourceVersionMatch`, if given.
-    ///
-    /// # Errors
-    /// If the value is unknown.
     pub fn version_match(&self) -> Result<Option<VersionMatch>, ApiError> {
         match self.text("resourceVersionMatch") {
             None => Ok(None),
@@ -125,9 +120,6 @@ impl Options {
     }
 
     /// `fieldValidation`; strict by default.
-    ///
-    /// # Errors
-    /// If the value is unknown.
     pub fn field_validation(&self) -> Result<FieldValidation, ApiError> {
         match self.text("fieldValidation") {
             None | Some("Strict") => Ok(FieldValidation::Strict),

@@ -27,7 +27,6 @@ pub enum PatchKind {
 
 impl PatchKind {
     /// The kind that a media type names.
-    #[must_use]
     pub fn of(media_type: &str) -> Option<Self> {
         match media_type {
             "application/merge-patch+json" => Some(Self::Merge),
@@ -50,9 +49,6 @@ pub enum PatchError {
 }
 
 /// The object with the patch applied.
-///
-/// # Errors
-/// See [`PatchError`].
 pub fn apply(kind: PatchKind, object: &Value, patch: &Value) -> Result<Value, PatchError> {
     let mut result = object.clone();
     match kind {

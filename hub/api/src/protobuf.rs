@@ -117,14 +117,12 @@ struct SecretBody {
 }
 
 /// Whether protobuf bodies are supported for a kind.
-#[must_use]
 pub fn is_read(info: &KindInfo) -> bool {
     let core = info.plural == Namespace::INFO.plural || info.plural == Secret::INFO.plural;
     info.group == RBAC_GROUP || (info.group.is_empty() && core)
 }
 
 /// Decodes a body to JSON, or `None` if it is malformed. Gives no details because the body may hold a secret.
-#[must_use]
 pub fn parse(info: &KindInfo, bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
     let type_meta = envelope.type_meta?;
@@ -165,7 +163,6 @@ pub(super) fn parse_delete_options(bytes: &[u8]) -> Option<Value> {
 }
 
 /// Decodes a review to JSON, or `None` if it is malformed.
-#[must_use]
 pub fn parse_review(kind: &str, bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::decode(bytes.strip_prefix(MAGIC)?).ok()?;
     Some(json!({ "metadata": {}, "spec": rights::review(kind, &envelope.raw)? }))

@@ -49,7 +49,6 @@ impl Review<'_> {
 }
 
 /// The review that a path asks for.
-#[must_use]
 pub fn requested_review<'a>(group: &str, version: &str, rest: &[&'a str]) -> Option<Review<'a>> {
     if version != "v1" {
         return None;

@@ -60,13 +60,11 @@ impl Selection {
     }
 
     /// Whether every object is selected.
-    #[must_use]
     pub fn is_everything(&self) -> bool {
         self.labels.is_none() && self.fields.is_empty()
     }
 
     /// Whether the object is selected.
-    #[must_use]
     pub fn matches(&self, object: &Value) -> bool {
         let field = |term: &FieldTerm| {
             let value = object.pointer(&term.pointer).and_then(Value::as_str).unwrap_or_default();
@@ -76,7 +74,6 @@ impl Selection {
     }
 
     /// The narrowest key prefix that can match, so that selecting by name does not scan the collection.
-    #[must_use]
     pub fn prefix(&self, target: &Target) -> String {
         let equal =
             |pointer: &str| self.fields.iter().find(|t| t.equal && t.pointer == pointer).map(|t| t.value.as_str());

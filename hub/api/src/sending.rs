@@ -18,7 +18,6 @@ const CHUNK_BYTES: usize = 32 * 1024;
 
 /// Counts a large, finished response against its user's share until it has been sent. If the share has no room, the
 /// answer to a read becomes a refusal. The answer to a write is sent regardless, because the write has happened.
-#[must_use]
 pub fn within_budget(response: Response, memory: &Account, is_read: bool) -> Response {
     let length = response.body().size_hint().exact().and_then(|length| usize::try_from(length).ok());
     let Some(length) = length.filter(|length| *length > CHUNK_BYTES) else { return response };

@@ -23,7 +23,6 @@ pub enum Include {
 
 impl Include {
     /// Reads `includeObject`; defaults to metadata.
-    #[must_use]
     pub fn parse(text: Option<&str>) -> Self {
         match text {
             Some("None") => Self::Nothing,
@@ -57,7 +56,6 @@ pub fn format_sizes(table: &mut Value, headers: &HeaderMap) {
 }
 
 /// A `Table` of objects. `list_metadata` is the metadata of the list that they come from, or empty.
-#[must_use]
 pub fn table(info: &KindInfo, objects: &[Value], list_metadata: &Value, include: Include, now: Timestamp) -> Value {
     let columns = || std::iter::once(&NAME).chain(info.columns);
     let definitions: Vec<Value> = columns()
@@ -120,7 +118,6 @@ fn cell(column: &PrinterColumn, object: &Value, now: Timestamp) -> Value {
 }
 
 /// Only an object's metadata.
-#[must_use]
 pub fn metadata(object: &Value) -> Value {
     let mut partial =
         json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object.get("metadata") });
@@ -129,7 +126,6 @@ pub fn metadata(object: &Value) -> Value {
 }
 
 /// A list with only metadata.
-#[must_use]
 pub fn metadata_list(objects: &[Value], list_metadata: &Value) -> Value {
     let items: Vec<Value> = objects.iter().map(metadata).collect();
     json!({ "kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1", "metadata": list_metadata, "items": items })

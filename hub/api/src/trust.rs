@@ -55,9 +55,6 @@ pub(super) fn record(info: &KindInfo, extensions: &Extensions, object: &mut Valu
 
 /// When a non-administrator's write of a Dataset or a Secret would reconfigure the engine of a trusted runtime, adds a
 /// write to `txn` that withdraws the runtime's mark.
-///
-/// # Errors
-/// If the store does not answer.
 pub async fn withdraw(
     objects: &Objects,
     extensions: &Extensions,

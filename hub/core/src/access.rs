@@ -22,7 +22,6 @@ pub struct Caller(pub Option<Identity>);
 
 impl Caller {
     /// The caller as an RBAC subject; only users have permissions.
-    #[must_use]
     pub fn user_info(&self) -> Option<UserInfo<'_>> {
         match &self.0 {
             Some(Identity::User { name, groups }) => Some(UserInfo { user: name, groups }),
@@ -93,7 +92,6 @@ pub enum Verb {
 
 impl Verb {
     /// Whether the verb mutates state.
-    #[must_use]
     pub const fn changes(self) -> bool {
         match self {
             Self::Create | Self::Update | Self::Patch | Self::Delete | Self::DeleteCollection => true,
@@ -103,7 +101,6 @@ impl Verb {
     }
 
     /// The verb's name in RBAC rules.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Get => "get",

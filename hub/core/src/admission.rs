@@ -146,9 +146,6 @@ async fn require_active(objects: &Objects, name: &str, cached: CachedNamespace) 
 
 /// Looks up the datasets that an operation names, and compares their uids with `known`, the uids that the operation is
 /// already bound to.
-///
-/// # Errors
-/// A store error.
 pub async fn bind(
     objects: &Objects,
     info: &KindInfo,
@@ -229,9 +226,6 @@ fn add_finalizer(object: &mut Value, finalizer: &str) {
 /// The additional writes for a deletion. Deleting a user revokes the user's certificates. Deleting a dataset also
 /// deletes its share, IdentityGrant, usage records and runtimes, which would otherwise apply to a new dataset of the
 /// same name until garbage collection.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn deletion_side_effect(
     objects: &Objects,
     info: &KindInfo,
@@ -265,9 +259,6 @@ pub async fn deletion_side_effect(
 
 /// The keys of the runtimes that are deleted with a Dataset. A runtime with an owner or a finalizer has its own life
 /// cycle and is left out.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn runtimes_of(objects: &Objects, namespace: &str, dataset: &str) -> Result<Vec<String>, StoreError> {
     let mut keys = Vec::new();
     for kind in KINDS.iter().filter(|kind| kind.info.kind.ends_with("Runtime")) {

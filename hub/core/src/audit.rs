@@ -47,7 +47,6 @@ pub struct Origin {
 
 impl Origin {
     /// The origin of a network request, before authentication.
-    #[must_use]
     pub fn new(peer: &Peer) -> Self {
         Self { address: peer.address.to_string(), request: fresh_request(), ..Self::default() }
     }
@@ -59,7 +58,6 @@ impl Origin {
     }
 
     /// The origin that the server has put into a request's extensions. It is missing only in the hub's own tests.
-    #[must_use]
     pub fn of(extensions: &http::Extensions) -> Self {
         extensions.get().cloned().unwrap_or_default()
     }
@@ -76,13 +74,11 @@ impl Origin {
     }
 
     /// The origin of a hub component's own actions.
-    #[must_use]
     pub fn system(part: &str) -> Self {
         Self { user: format!("system:{part}"), request: fresh_request(), ..Self::default() }
     }
 
     /// Builds the audit entry for `act`.
-    #[must_use]
     pub fn entry(&self, act: &AuditAction, code: u32, time: Timestamp) -> Entry {
         let Self { user, groups, acting, address, request } = self.clone();
         let AuditAction { verb, api_group, resource, namespace, name } = act.clone();
@@ -122,7 +118,6 @@ pub struct AuditAction {
 
 impl AuditAction {
     /// An action on a Fluvial resource that is not an API object.
-    #[must_use]
     pub fn of_fleet(verb: &str, resource: &str, name: &str) -> Self {
         Self {
             verb: verb.to_owned(),
@@ -137,7 +132,6 @@ impl AuditAction {
 impl Objects {
     /// Returns a handle whose writes are audited as `act` by `origin`. If a write touches an object, the entry names
     /// that object instead of the target of `act`.
-    #[must_use]
     pub fn recorded(&self, origin: &Origin, act: AuditAction, code: u32, clock: &SharedClock) -> Self {
         let (inner, origin, clock) = (self.store.clone(), origin.clone(), clock.clone());
         Self { store: Arc::new(AuditedStore { inner, origin, act, code, clock }), vault: self.vault.clone() }

@@ -83,7 +83,6 @@ pub fn begin(metadata: &mut ObjectMeta, now: Timestamp) {
 }
 
 /// A new object's uid.
-#[must_use]
 pub fn fresh_uid() -> String {
     uuid::Uuid::new_v4().to_string()
 }

@@ -16,7 +16,6 @@ use crate::status::ApiError;
 pub const DEFAULT_NAMESPACE: &str = "default";
 
 /// Builds a hub-created namespace without storing it.
-#[must_use]
 pub fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
     let mut namespace = Namespace::new("", name, NamespaceSpec::default());
     begin(&mut namespace.metadata, clock.now());
@@ -26,9 +25,6 @@ pub fn namespace(name: &str, clock: &dyn Clock) -> Namespace {
 }
 
 /// Creates the `default` namespace if absent. Idempotent, and safe on several hubs concurrently.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn ensure_defaults(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
     let namespace = namespace(DEFAULT_NAMESPACE, clock);
     let value = objects.encode(&namespace)?;
@@ -39,9 +35,6 @@ pub async fn ensure_defaults(objects: &Objects, clock: &dyn Clock) -> Result<(),
 
 /// Creates the missing default roles and bindings and the system namespace, and adds the rules that a newer hub version
 /// defines. Idempotent, and safe on several hubs concurrently: a conflict means that another hub made the same change.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn ensure_roles(objects: &Objects, clock: &dyn Clock) -> Result<(), ApiError> {
     for role in default_roles::roles() {
         match objects.get::<ClusterRole>("", &role.metadata.name, Consistency::Linearizable).await? {

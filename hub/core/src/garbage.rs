@@ -295,9 +295,6 @@ fn drop_finalizer(object: &mut Value, finalizer: &str) {
 
 /// Deletes up to `max` objects of a terminating namespace, and the namespace itself once it is empty. Returns whether
 /// the namespace is gone.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn empty_namespace(objects: &Objects, now: Timestamp, name: &str, max: usize) -> Result<bool, ApiError> {
     let key = Namespace::INFO.key("", name);
     let namespaces = fluvial_kinds::kinds::find("", Namespace::INFO.plural);

@@ -12,9 +12,6 @@ use crate::objects::{Objects, visit_all};
 use crate::status::ApiError;
 
 /// Reads the grants in effect. While the AccessGrant `open` allows everything, only that grant is read and returned.
-///
-/// # Errors
-/// If the store is unavailable.
 pub fn load(objects: &Objects) -> BoxFuture<'_, Result<Grants, StoreError>> {
     Box::pin(async move {
         let (mut grants, key) = (Grants { is_seeded: true, ..Grants::default() }, AccessGrant::INFO.key("", OPEN));
@@ -26,9 +23,6 @@ pub fn load(objects: &Objects) -> BoxFuture<'_, Result<Grants, StoreError>> {
 }
 
 /// Reads all AccessGrants, and the objects that their selectors can match.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn load_all(objects: &Objects, mut consistency: Consistency) -> Result<Grants, StoreError> {
     let mut grants = Grants::default();
     for prefix in Grants::prefixes() {
@@ -46,9 +40,6 @@ pub async fn load_all(objects: &Objects, mut consistency: Consistency) -> Result
 
 /// Marks the grants as seeded and creates the AccessGrant `open`, unless `separate_teams` is set. Only the first call
 /// in a fleet's life has an effect.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn seed(objects: &Objects, clock: &dyn Clock, separate_teams: bool) -> Result<(), ApiError> {
     let mut txn = Txn::create(SEEDED_KEY, b"true".to_vec());
     if !separate_teams {

@@ -32,13 +32,11 @@ impl Liveness {
     }
 
     /// How long ago `cluster` was last heard from; `None` if not since this hub started.
-    #[must_use]
     pub fn time_since_heartbeat(&self, cluster: &str) -> Option<Duration> {
         self.table().get(cluster).map(Instant::elapsed)
     }
 
     /// The clusters that were heard from within `age`, each with the time since its last heartbeat.
-    #[must_use]
     pub fn within(&self, age: Duration) -> Vec<(String, Duration)> {
         let entries = self.table();
         let ages = entries.iter().map(|(cluster, at)| (cluster.clone(), at.elapsed()));

@@ -9,9 +9,6 @@ use fluvial_raft::Consistency;
 use crate::objects::{ObjectError, Objects, Stored};
 
 /// The uid and creation time of the namespace that has this name now.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn incarnation(objects: &Objects, name: &str) -> Result<Option<Incarnation>, ObjectError> {
     let found = objects.get::<Namespace>("", name, Consistency::Stale).await?.map(|stored| stored.object.metadata);
     Ok(found.map(|meta| Incarnation { created: meta.creation_timestamp.unwrap_or_default(), uid: meta.uid }))
@@ -67,9 +64,6 @@ pub(crate) async fn withdraw_grants(objects: &Objects, name: &str, revision: Rev
 
 /// The warnings for deleting a namespace: the grants that it is removed from, and the repositories that keep its
 /// snapshots.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn deletion_warnings(objects: &Objects, name: &str) -> Result<Vec<String>, ObjectError> {
     const MAX_NAMED: usize = 10;
     let list = |names: Vec<String>| {

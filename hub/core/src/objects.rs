@@ -50,7 +50,6 @@ pub enum ObjectError {
 
 impl ObjectError {
     /// Whether the cause is the object itself, so that the same call would fail again while others succeed.
-    #[must_use]
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Store { source, .. } => matches!(source, StoreError::TooLarge { .. } | StoreError::Malformed { .. }),
@@ -78,9 +77,6 @@ pub struct Objects {
 
 impl Objects {
     /// Reads one object.
-    ///
-    /// # Errors
-    /// If the store is unavailable or the value cannot be decoded.
     pub fn get<'a, R: Resource>(
         &'a self,
         namespace: &str,
@@ -101,9 +97,6 @@ impl Objects {
     }
 
     /// Lists all objects of a kind.
-    ///
-    /// # Errors
-    /// If the store is unavailable or a value cannot be decoded.
     pub fn list<R: Resource>(
         &self,
         consistency: Consistency,
@@ -126,9 +119,6 @@ impl Objects {
     }
 
     /// Encodes an object for the store.
-    ///
-    /// # Errors
-    /// If serialization or encryption fails.
     pub fn encode<R: Resource>(&self, object: &R) -> Result<Vec<u8>, ObjectError> {
         let key = object.key();
         let mut object = object.clone();
@@ -159,9 +149,6 @@ impl Objects {
     }
 
     /// The plain value of one key of a Secret, if both exist.
-    ///
-    /// # Errors
-    /// If the store does not answer or the Secret cannot be opened.
     pub fn secret_value<'a>(
         &'a self,
         namespace: &'a str,
@@ -181,9 +168,6 @@ impl Objects {
 }
 
 /// Visits every object under a prefix at one revision, holding one page at a time.
-///
-/// # Errors
-/// If the store is unavailable.
 pub fn visit_all<'a>(
     store: &'a dyn Store,
     prefix: &'a str,
@@ -207,9 +191,6 @@ pub fn visit_all<'a>(
 }
 
 /// Lists a prefix from the local replica and watches it from that revision.
-///
-/// # Errors
-/// If the store is unavailable.
 pub fn follow<'a>(store: &'a dyn Store, prefix: &'a str) -> BoxFuture<'a, Result<(Vec<KeyValue>, Watch), StoreError>> {
     Box::pin(async move {
         let mut items = Vec::new();

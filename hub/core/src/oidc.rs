@@ -114,9 +114,6 @@ struct Discovery {
 
 impl Providers {
     /// Authenticates a token.
-    ///
-    /// # Errors
-    /// See [`Problem`].
     pub fn authenticate<'a>(
         &'a self,
         rights: &'a AuthorizationCache,
@@ -204,7 +201,6 @@ fn verified_claims(token: &str, key: &DecodingKey, alg: Algorithm) -> Result<Val
 }
 
 /// The issuer that a token claims; `None` if it is not a signed JSON web token.
-#[must_use]
 pub fn claimed_issuer(token: &str) -> Option<String> {
     unverified(token).ok().map(|(_, issuer)| issuer)
 }
@@ -212,9 +208,6 @@ pub fn claimed_issuer(token: &str) -> Option<String> {
 /// Verifies the service account token of an agent that registers its cluster. The token must be meant for the hub, be
 /// issued by a cluster that `trusted` matches, and belong to the expected service account. Keys are not cached, because
 /// clusters register only once and the callers are rate-limited.
-///
-/// # Errors
-/// See [`Problem`].
 pub async fn verify_agent(trusted: &ClusterIssuer, token: &str, now: Timestamp) -> Result<(), Problem> {
     let ((header, issuer), name) = (unverified(token)?, &trusted.metadata.name);
     trusted.spec.wildcard_segments(&issuer).ok_or(Problem::Unknown)?;

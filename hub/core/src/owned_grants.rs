@@ -13,7 +13,6 @@ use crate::status::ApiError;
 use crate::stored;
 
 /// The name of the IdentityGrant that the hub creates for the object with this uid.
-#[must_use]
 pub fn name(info: &KindInfo, uid: &str) -> String {
     format!("{}-{uid}", info.singular)
 }

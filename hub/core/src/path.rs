@@ -28,19 +28,16 @@ pub struct Target {
 
 impl Target {
     /// The namespace, empty if there is none.
-    #[must_use]
     pub fn namespace_text(&self) -> &str {
         self.namespace.as_deref().unwrap_or_default()
     }
 
     /// The paths of the replica counts in the object, if the target is the `/scale` subresource.
-    #[must_use]
     pub fn scale(&self) -> Option<Scale> {
         if self.part == Part::Scale { self.kind.scale } else { None }
     }
 
     /// The target as an RBAC resource.
-    #[must_use]
     pub fn on(&self) -> ActionTarget<'_> {
         let info = &self.kind.info;
         // As in Kubernetes, a Namespace is authorized within itself, so a binding in the namespace can grant access to
@@ -61,7 +58,6 @@ impl Target {
     }
 
     /// The collection's key prefix.
-    #[must_use]
     pub fn prefix(&self) -> String {
         match &self.namespace {
             Some(namespace) => self.kind.info.namespace_prefix(namespace),

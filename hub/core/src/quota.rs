@@ -29,9 +29,6 @@ pub type Counted = Result<(Vec<Compare>, Vec<Op>), String>;
 
 /// Checks a create against its namespace's quotas. Stale reads are safe: a concurrent create on any hub changes the
 /// quota's revision.
-///
-/// # Errors
-/// A store error.
 pub async fn admit(objects: &Objects, info: &KindInfo, namespace: &str, name: &str) -> Result<Counted, ObjectError> {
     if counted(KINDS, info.plural).is_none_or(|known| known.group != info.group) {
         return Ok(Ok(Default::default()));
@@ -92,9 +89,6 @@ pub(crate) async fn priority_refusal(
 }
 
 /// Recounts the usage of every quota and updates its status.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn refresh(objects: &Objects) -> Result<(), ObjectError> {
     for Stored { object: mut quota, revision } in objects.list::<Quota>(Consistency::Linearizable).await? {
         let mut existing = BTreeMap::new();

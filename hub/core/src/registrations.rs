@@ -230,9 +230,6 @@ impl Registrar<'_> {
     }
 
     /// Deregisters everything not in `datasets` or `operations` (namespaces and names). Returns the count.
-    ///
-    /// # Errors
-    /// A store error.
     pub fn retain<'a>(&'a self, datasets: &'a Names, operations: &'a Names) -> BoxFuture<'a, Result<u64, ApiError>> {
         Box::pin(async move {
             let mut let_go = 0;
@@ -256,9 +253,6 @@ impl Registrar<'_> {
     }
 
     /// The datasets that would be deleted with the cluster, each as its namespace and its name on the hub.
-    ///
-    /// # Errors
-    /// A store error.
     pub async fn deleted_with_cluster(&self) -> Result<Vec<(String, String)>, ApiError> {
         let mut deleted = Vec::new();
         for (record, namespace) in self.gone(&registrations_prefix(self.cluster), &Names::new()).await? {

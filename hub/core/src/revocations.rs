@@ -70,7 +70,6 @@ impl Revocation {
     }
 
     /// The value to store.
-    #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
         serde_json::json!({ "before": self.before }).to_string().into_bytes()
     }
@@ -87,13 +86,11 @@ pub struct NodeRevocation {
 
 impl NodeRevocation {
     /// Whether the stored revocation `value` was written for the `spec.revokedNodes` entry with the time `requested`.
-    #[must_use]
     pub fn fulfils(value: &[u8], requested: Timestamp) -> bool {
         serde_json::from_slice::<Self>(value).is_ok_and(|stored| stored.requested.unwrap_or(stored.before) == requested)
     }
 
     /// The value to store.
-    #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
         serde_json::json!({ "before": self.before, "requested": self.requested }).to_string().into_bytes()
     }
@@ -105,33 +102,28 @@ struct HubsBelow {
 }
 
 /// The value to store at [`HUBS_BELOW`] in order to deny every hub whose id is less than `below`.
-#[must_use]
 pub fn hubs_below(below: u64) -> Vec<u8> {
     serde_json::json!({ "below": below }).to_string().into_bytes()
 }
 
 /// The store key of an identity's revocation.
-#[must_use]
 pub fn revocation_key(identity: &Identity) -> String {
     format!("{REVOCATIONS}{}", identity.path())
 }
 
 /// The keys of the revocations that apply to an identity: its own, and its cluster's.
-#[must_use]
 pub fn keys_covering(identity: &Identity) -> BTreeSet<String> {
     let cluster = identity.cluster().map(|name| Identity::Cluster { name: name.to_owned() });
     cluster.iter().chain([identity]).map(revocation_key).collect()
 }
 
 /// Key and value that revoke a cluster's certificates issued up to `before`.
-#[must_use]
 pub fn revocation(cluster: &str, before: Timestamp) -> (String, Vec<u8>) {
     let identity = Identity::Cluster { name: cluster.to_owned() };
     (revocation_key(&identity), Revocation { before }.to_bytes())
 }
 
 /// Key and value that revoke a user's certificates issued up to `before`.
-#[must_use]
 pub fn user_revocation(user: &str, before: Timestamp) -> (String, Vec<u8>) {
     let identity = Identity::User { name: user.to_owned(), groups: Vec::new() };
     (revocation_key(&identity), Revocation { before }.to_bytes())
@@ -193,7 +185,6 @@ pub async fn revoke_user(store: &dyn Store, user: &str, now: Timestamp) -> Resul
 }
 
 /// Key and value that revoke every certificate of the CA with this hex pin.
-#[must_use]
 pub fn authority_revocation(pin: &str, at: Timestamp) -> (String, Vec<u8>) {
     (format!("{AUTHORITIES}{pin}"), Revocation { before: at }.to_bytes())
 }
@@ -261,16 +252,12 @@ pub struct RevocationWatcher {
 
 impl RevocationWatcher {
     /// Returns a watcher that fills `denied`, and a receiver notified on each change.
-    #[must_use]
     pub fn new(store: Arc<dyn Store>, denied: Arc<DenyList>) -> (Self, watch::Receiver<u64>) {
         let (changed, receiver) = watch::channel(0);
         (Self { store, denied, changed }, receiver)
     }
 
     /// Loads the deny list from the local replica. Called once before serving.
-    ///
-    /// # Errors
-    /// If the store cannot be read.
     pub async fn load(&self) -> Result<Revision, StoreError> {
         let request =
             ListRequest { prefix: REVOCATIONS.to_owned(), consistency: Consistency::Stale, ..ListRequest::default() };

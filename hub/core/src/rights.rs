@@ -119,7 +119,6 @@ impl AuthorizationCache {
     }
 
     /// The identity provider of an issuer, if there is exactly one.
-    #[must_use]
     pub fn provider(&self, issuer: &str) -> Option<IdentityProvider> {
         let known = self.known.read().ignore_poison();
         let mut of_issuer = known.providers.values().filter(|provider| provider.spec.issuer == issuer);
@@ -130,26 +129,22 @@ impl AuthorizationCache {
     }
 
     /// Whether the identity provider with this uid still exists.
-    #[must_use]
     pub fn has_provider(&self, uid: &str) -> bool {
         let known = self.known.read().ignore_poison();
         known.providers.values().any(|provider| provider.metadata.uid == uid)
     }
 
     /// A counter incremented on every change; 0 until the first sync.
-    #[must_use]
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
     /// Whether the first sync has completed.
-    #[must_use]
     pub fn are_known(&self) -> bool {
         *self.changed.borrow() > 0
     }
 
     /// Whether the cache holds the objects with this key prefix.
-    #[must_use]
     pub fn holds(prefix: &str) -> bool {
         [&rbac::prefix(), USERS, &IdentityProvider::INFO.prefix()].iter().any(|held| prefix.starts_with(held))
     }

@@ -30,9 +30,6 @@ const MOUNTED_FOR: &str = "fluvial.io/mounted-for";
 
 /// Reads a dataset of another namespace for an operation. `None` unless the operation was admitted for this dataset,
 /// and its creator may still read the files.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn shared_dataset(
     objects: &Objects,
     operation: &ObjectMeta,
@@ -87,9 +84,6 @@ async fn job_exists(objects: &Objects, job: &str) -> Result<bool, ApiError> {
 
 /// Deletes each guest's mount that the guest could not create now, and each mount whose job in another namespace is
 /// gone.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiError> {
     let mut mounts = Vec::new();
     let of_guest = |kv: &KeyValue| {

@@ -29,19 +29,16 @@ pub struct Subject {
 
 impl Subject {
     /// An object of a kind, or its collection if `name` is empty.
-    #[must_use]
     pub fn new(info: &KindInfo, name: &str) -> Self {
         Self { group: info.group, kind: info.kind, plural: info.plural, name: name.to_owned() }
     }
 
     /// The resource's name with its group, such as `datasets.data.fluid.io`.
-    #[must_use]
     pub fn resource(&self) -> String {
         qualified(self.plural, self.group)
     }
 
     /// The prefix of a Forbidden message: `datasets.data.fluid.io "d" is `.
-    #[must_use]
     pub fn described(&self) -> String {
         let name = if self.name.is_empty() { String::new() } else { format!(" \"{}\"", self.name) };
         format!("{}{name} is ", self.resource())
@@ -128,13 +125,11 @@ fn invalid_message(subject: &Subject, errors: &FieldErrors) -> String {
 
 impl ApiError {
     /// A validation error for one field.
-    #[must_use]
     pub fn invalid(subject: Subject, field: &str, message: impl Into<String>) -> Self {
         Self::of_field(subject, field, Cause::Invalid, message.into())
     }
 
     /// A validation error for one missing field.
-    #[must_use]
     pub fn required(subject: Subject, field: &str, message: impl Into<String>) -> Self {
         Self::of_field(subject, field, Cause::Required, message.into())
     }
@@ -178,7 +173,6 @@ impl ApiError {
     }
 
     /// The HTTP status.
-    #[must_use]
     pub fn code(&self) -> StatusCode {
         self.code_and_reason().0
     }
@@ -192,7 +186,6 @@ impl ApiError {
     }
 
     /// The `Status` object.
-    #[must_use]
     pub fn status(&self) -> Value {
         let (code, reason) = self.code_and_reason();
         let mut details = serde_json::Map::new();
@@ -261,7 +254,6 @@ fn cause(error: &FieldError) -> Value {
 }
 
 /// A `Success` Status for a deletion that is done.
-#[must_use]
 pub fn deleted(subject: &Subject, uid: &str) -> Value {
     let mut details = json!({ "name": subject.name, "kind": subject.plural, "uid": uid });
     if !subject.group.is_empty() {

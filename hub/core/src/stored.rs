@@ -68,9 +68,6 @@ pub fn stamp(kind: &Kind, object: &mut Value, revision: Revision) {
 }
 
 /// Encodes an object for the store.
-///
-/// # Errors
-/// If a Secret cannot be encrypted.
 pub fn encode(objects: &Objects, kind: &Kind, key: &str, object: &Value) -> Result<Vec<u8>, ApiError> {
     let plain = if object.pointer("/metadata/resourceVersion").is_none() {
         serde_json::to_vec(object)
@@ -93,7 +90,6 @@ fn unversioned(object: &Value) -> Value {
 }
 
 /// Whether two objects are equal, ignoring field order and revision.
-#[must_use]
 pub fn same(one: &Value, other: &Value) -> bool {
     unversioned(one) == unversioned(other)
 }
@@ -128,20 +124,17 @@ pub async fn list_all(
 }
 
 /// A text field of an object's metadata, empty if absent.
-#[must_use]
 pub fn meta<'a>(object: &'a Value, field: &str) -> &'a str {
     object.get("metadata").and_then(|metadata| metadata.get(field)).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// The finalizers of an object.
-#[must_use]
 pub fn finalizers(object: &Value) -> Vec<&str> {
     let list = object.pointer("/metadata/finalizers").and_then(Value::as_array);
     list.map(|items| items.iter().filter_map(Value::as_str).collect()).unwrap_or_default()
 }
 
 /// Whether the object has a deletion timestamp.
-#[must_use]
 pub fn is_deleting(object: &Value) -> bool {
     !meta(object, "deletionTimestamp").is_empty()
 }

@@ -30,7 +30,6 @@ pub(crate) fn placeholder(key: &str) -> Value {
 }
 
 /// The message for the user if `object` is a placeholder. Nobody can imitate one, because real objects have a uid.
-#[must_use]
 pub fn problem(object: &Value) -> Option<&str> {
     let metadata = &object["metadata"];
     metadata["annotations"][UNREADABLE].as_str().filter(|_| metadata["uid"].is_null())

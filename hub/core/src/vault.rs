@@ -34,7 +34,6 @@ pub const KEY_BYTES: usize = 32;
 pub type DataKey = Zeroizing<[u8; KEY_BYTES]>;
 
 /// A data key's id, which reveals nothing about its 256 random bits.
-#[must_use]
 pub fn key_id(key: &DataKey) -> String {
     let derived = blake3::Hash::from(blake3::derive_key(ID_CONTEXT, key.as_slice()));
     derived.to_hex()[..ID_DIGITS].to_owned()
@@ -91,7 +90,6 @@ impl std::fmt::Debug for Vault {
 }
 
 impl Vault {
-    #[must_use]
     pub fn new(key: &DataKey) -> Self {
         Self { locks: RwLock::new(Arc::new(vec![KeyedCipher::new(key)])), complete_since: RwLock::default() }
     }
@@ -104,7 +102,6 @@ impl Vault {
 
     /// The revision since which this vault has had all of the fleet's keys, or `None` if it may lack one now. If a
     /// value from that revision or a later one does not decrypt here, it does not decrypt on any hub.
-    #[must_use]
     pub fn complete_since(&self) -> Option<Revision> {
         *self.complete_since.read().ignore_poison()
     }
@@ -115,7 +112,6 @@ impl Vault {
     }
 
     /// The ids of the vault's keys.
-    #[must_use]
     pub fn key_ids(&self) -> Vec<String> {
         self.locks().iter().map(|lock| lock.id.clone()).collect()
     }
@@ -166,9 +162,6 @@ impl Vault {
     }
 
     /// Re-encrypts a value with the active key; `None` if it already uses that key.
-    ///
-    /// # Errors
-    /// As [`Vault::open`] and [`Vault::seal`].
     pub fn reseal(&self, key: &str, stored: &[u8]) -> Result<Option<Vec<u8>>, VaultError> {
         let id = serde_json::from_slice::<Value>(stored).ok();
         let id = id.as_ref().and_then(|value| value.get(KEY_FIELD)).and_then(Value::as_str);

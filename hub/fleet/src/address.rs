@@ -18,7 +18,6 @@ pub struct HubNames {
 
 impl HubNames {
     /// The subject alternative names for all hosts and public addresses.
-    #[must_use]
     pub fn for_certificate(&self) -> Vec<SubjectAltName> {
         let public = self.public_addresses.iter().filter_map(|address| Some(split_address(address)?.0));
         self.hosts.iter().map(String::as_str).chain(public).map(SubjectAltName::from_host).collect()
@@ -35,7 +34,6 @@ pub fn advertised(advertise: Option<String>, listen: SocketAddr) -> Result<Strin
 }
 
 /// Subject alternative names for a hub at `address`: its host and the loopback names.
-#[must_use]
 pub fn server_names(address: &str) -> Vec<SubjectAltName> {
     let own = split_address(address).map(|(host, _)| host);
     let mut names: Vec<_> =

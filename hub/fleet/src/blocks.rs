@@ -120,9 +120,6 @@ fn total_bytes(blocks: &[Bytes]) -> u64 {
 
 impl Blocks {
     /// Opens the block store in `directory`, creating it if needed.
-    ///
-    /// # Errors
-    /// If the directory cannot be created.
     pub fn open(directory: &Path) -> Result<Self, BlockError> {
         let database = BlockDatabase::open(directory, Access::Exclusive)?;
         Ok(Self { local: Arc::new(Local::new(database)), fleet: Arc::default(), repairs: Arc::default() })
@@ -136,9 +133,6 @@ impl Blocks {
     }
 
     /// Stores blocks of a namespace's manifests durably, in one transaction. An empty namespace has no limit.
-    ///
-    /// # Errors
-    /// If the hubs or the namespace have no room, or the disk fails.
     pub async fn put(&self, blocks: Vec<Bytes>, namespace: String) -> Result<(), BlockError> {
         if let Some(Fleet { space, .. }) = self.fleet.get() {
             space.admit_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
@@ -165,17 +159,11 @@ impl Blocks {
     }
 
     /// Reads a block from the local disk.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub async fn get_local(&self, hash: BlockHash) -> Result<Option<Bytes>, BlockError> {
         self.blocking(move |store| Ok(store.local.get(&hash)?)).await
     }
 
     /// Reads a block locally, or fetches it from another hub or an agent, and stores it.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub async fn get(&self, hash: BlockHash) -> Result<Option<Bytes>, BlockError> {
         Ok(match self.get_local(hash).await? {
             None => self.fetch_one(hash).await,
@@ -275,9 +263,6 @@ impl Blocks {
 
     /// Fetches the missing blocks of the subtree at `hash` from other hubs, and touches it so that a sweep keeps it.
     /// Returns whether the subtree is complete.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub async fn complete(&self, hash: BlockHash, namespace: &str) -> Result<bool, BlockError> {
         let check = move |store: &Self| {
             store.local.touch(&[hash])?;
@@ -292,9 +277,6 @@ impl Blocks {
 
     /// Returns the blocks whose subtrees are not known to be fully on this hub's disk. All are touched, so that a sweep
     /// keeps them.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub async fn incomplete(&self, hashes: Vec<BlockHash>) -> Result<Vec<BlockHash>, BlockError> {
         self.blocking(move |store| {
             let started = Instant::now();
@@ -311,7 +293,6 @@ impl Blocks {
     }
 
     /// The datasets, as `NAMESPACE/NAME`, that had a version with lost blocks at the last repair. At most 100 are named.
-    #[must_use]
     pub fn lost_manifests(&self) -> Vec<String> {
         self.repairs.lost().clone()
     }

@@ -173,7 +173,6 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    #[must_use]
     pub fn new(directory: &Path) -> Self {
         Self { directory: directory.to_owned() }
     }
@@ -183,31 +182,26 @@ impl DataDirectory {
     }
 
     /// Where the store is kept.
-    #[must_use]
     pub fn store(&self) -> PathBuf {
         self.file("store")
     }
 
     /// The directory of the catalog replicated from etcd.
-    #[must_use]
     pub fn replica(&self) -> PathBuf {
         self.file("replica")
     }
 
     /// Where the file index is kept.
-    #[must_use]
     pub fn file_index(&self) -> PathBuf {
         self.file("files.db")
     }
 
     /// Where the Secret encryption key is kept.
-    #[must_use]
     pub fn data_key_file(&self) -> PathBuf {
         self.file("data.key")
     }
 
     /// Where blocks are kept.
-    #[must_use]
     pub fn blocks(&self) -> PathBuf {
         self.file("blocks")
     }
@@ -225,9 +219,6 @@ impl DataDirectory {
     }
 
     /// Records that the store was created.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn record_store(&self) -> Result<(), DataDirError> {
         let path = self.file("store.made");
         if path.exists() {
@@ -237,15 +228,11 @@ impl DataDirectory {
     }
 
     /// Whether the directory holds a hub.
-    #[must_use]
     pub fn exists(&self) -> bool {
         self.file("hub.json").exists()
     }
 
     /// Creates the directory for a new hub.
-    ///
-    /// # Errors
-    /// If the directory already holds a hub or cannot be created.
     pub fn prepare(&self) -> Result<(), DataDirError> {
         if self.exists() {
             return Err(DataDirError::Taken { path: self.directory.clone() });
@@ -255,9 +242,6 @@ impl DataDirectory {
     }
 
     /// Reads the hub's record.
-    ///
-    /// # Errors
-    /// If it is missing or corrupt.
     pub fn record(&self) -> Result<HubRecord, DataDirError> {
         let path = self.file("hub.json");
         if !self.exists() {
@@ -284,9 +268,6 @@ impl DataDirectory {
     }
 
     /// Writes the hub's record. Call it after writing all other files.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_record(&self, record: &HubRecord) -> Result<(), DataDirError> {
         let path = self.file("hub.json");
         let text = json::encode(&Formatted { format: FORMAT, record })
@@ -295,9 +276,6 @@ impl DataDirectory {
     }
 
     /// Reads the fleet's CA.
-    ///
-    /// # Errors
-    /// If it is missing or corrupt.
     pub fn authority(&self) -> Result<Authority, DataDirError> {
         let certificate = files::read_public(&self.file("ca.pem"))?;
         let key = files::read_secret(&self.file("ca-key.pem"))?;
@@ -308,17 +286,11 @@ impl DataDirectory {
     }
 
     /// Reads all trusted CA certificates, in PEM.
-    ///
-    /// # Errors
-    /// If they are missing.
     pub fn certificates(&self) -> Result<String, DataDirError> {
         Ok(files::read_public(&self.file("ca.pem"))?)
     }
 
     /// Writes the active CA's key and the trust bundle, which must include that CA.
-    ///
-    /// # Errors
-    /// If a write fails.
     pub fn write_authority(&self, authority: &Authority, certificates: &str) -> Result<(), DataDirError> {
         // Write the bundle first, so that during a rotation it contains the certificate for either key.
         if self.certificates().ok().as_deref() != Some(certificates) {
@@ -332,18 +304,12 @@ impl DataDirectory {
     }
 
     /// Reads a key from `keys/`, if present: PEM for a CA, base64 for a Secret encryption key.
-    ///
-    /// # Errors
-    /// If it cannot be read.
     pub fn stored_key(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         let path = self.kept(key, id);
         if path.exists() { Ok(Some(files::read_secret(&path)?)) } else { Ok(None) }
     }
 
     /// Writes a key to `keys/`.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn store_key(&self, key: SharedKey, id: &str, secret: &SecretString) -> Result<(), DataDirError> {
         let path = self.file("keys");
         fs::create_dir_all(&path).map_err(|source| DataDirError::Create { path, source })?;
@@ -351,9 +317,6 @@ impl DataDirectory {
     }
 
     /// The ids of the keys of this type in `keys/`.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn stored_key_ids(&self, key: SharedKey) -> Result<Vec<String>, DataDirError> {
         let path = self.file("keys");
         let failed = |source| DataDirError::List { path: path.clone(), source };
@@ -372,9 +335,6 @@ impl DataDirectory {
     }
 
     /// Deletes the keys of this type from `keys/`, except `ids`.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn forget_keys(&self, key: SharedKey, ids: &[&str]) -> Result<(), DataDirError> {
         for id in self.stored_key_ids(key)?.iter().filter(|id| !ids.contains(&id.as_str())) {
             let path = self.kept(key, id);
@@ -384,9 +344,6 @@ impl DataDirectory {
     }
 
     /// Reads the Secret encryption key.
-    ///
-    /// # Errors
-    /// If it is missing or corrupt.
     pub fn data_key(&self) -> Result<DataKey, DataDirError> {
         let path = self.data_key_file();
         let text = files::read_secret(&path)?;
@@ -394,41 +351,26 @@ impl DataDirectory {
     }
 
     /// Writes the Secret encryption key.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_data_key(&self, key: &DataKey) -> Result<(), DataDirError> {
         Ok(files::write_secret(&self.data_key_file(), &data_key_text(key))?)
     }
 
     /// Reads the hub's certificate and key.
-    ///
-    /// # Errors
-    /// If they are missing or corrupt.
     pub fn leaf(&self) -> Result<(String, KeyPair), DataDirError> {
         Ok((files::read_public(&self.file("cert.pem"))?, self.key()?))
     }
 
     /// Reads the hub's private key.
-    ///
-    /// # Errors
-    /// If it is missing or corrupt.
     pub fn key(&self) -> Result<KeyPair, DataDirError> {
         KeyPair::from_pem(&files::read_secret(&self.file("key.pem"))?).map_err(DataDirError::Key)
     }
 
     /// Writes the hub's private key.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_key(&self, key: &KeyPair) -> Result<(), DataDirError> {
         Ok(files::write_secret(&self.file("key.pem"), &key.to_pem())?)
     }
 
     /// Writes the hub's certificate.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn write_certificate(&self, pem: &str) -> Result<(), DataDirError> {
         Ok(files::write_public(&self.file("cert.pem"), pem)?)
     }

@@ -27,15 +27,11 @@ pub struct AdmittedHub {
 }
 
 /// The key of an admitted hub.
-#[must_use]
 pub fn hub_key(id: u64) -> String {
     format!("{HUBS}{id}")
 }
 
 /// Lists the admitted hubs.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn admitted_hubs(objects: &Objects, consistency: Consistency) -> Result<Vec<AdmittedHub>, StoreError> {
     let request = fluvial_raft::ListRequest { prefix: HUBS.to_owned(), consistency, ..Default::default() };
     let listing = objects.store.list(request).await?;

@@ -42,19 +42,16 @@ pub const KEY_REPORTS: &str = "/system/keys/held/";
 pub const KEY_IDS: &str = "/system/keys/ids/";
 
 /// Store key of the id of the Secret encryption key, for the fleet with this cluster id.
-#[must_use]
 pub fn key_id_key(cluster: &str) -> String {
     format!("{KEY_IDS}{cluster}")
 }
 
 /// Store key of a rotation, as JSON of [`Rotation`].
-#[must_use]
 pub fn rotation_key(key: SharedKey) -> String {
     format!("{KEYS}{key}")
 }
 
 /// Store key of a hub's key report, as a JSON map from [`SharedKey`] to a `HubKeyState`.
-#[must_use]
 pub fn key_report_key(hub: u64) -> String {
     format!("{KEY_REPORTS}{hub}")
 }
@@ -105,7 +102,6 @@ pub enum KeyStatus {
 
 impl KeyStatus {
     /// Whether the hub may encrypt with the key, and pass it on.
-    #[must_use]
     pub fn is_usable(&self) -> bool {
         matches!(self, Self::Plausible | Self::Confirmed)
     }
@@ -131,9 +127,6 @@ impl std::fmt::Debug for Keys {
 
 impl Keys {
     /// Loads the keys from the data directory.
-    ///
-    /// # Errors
-    /// If a key is missing or corrupt.
     pub fn open(data_dir: DataDirectory) -> Result<Self, DataDirError> {
         let issuing = Arc::new(data_dir.authority()?);
         let trust_domain = issuing.trust_domain().clone();
@@ -164,37 +157,31 @@ impl Keys {
     }
 
     /// The fleet's domain, which no rotation changes.
-    #[must_use]
     pub fn trust_domain(&self) -> &TrustDomain {
         &self.trust_domain
     }
 
     /// The active CA and trust bundle.
-    #[must_use]
     pub fn trust(&self) -> Trust {
         self.trust.borrow().clone()
     }
 
     /// Subscribes to changes of the issuing CA or trust bundle.
-    #[must_use]
     pub fn changed(&self) -> watch::Receiver<Trust> {
         self.trust.subscribe()
     }
 
     /// The vault that encrypts and decrypts Secrets.
-    #[must_use]
     pub fn vault(&self) -> Arc<Vault> {
         self.vault.clone()
     }
 
     /// The active Secret encryption key.
-    #[must_use]
     pub fn data_key(&self) -> DataKey {
         self.data_key.read().ignore_poison().clone()
     }
 
     /// The id of the key in use.
-    #[must_use]
     pub fn in_use(&self, key: SharedKey) -> String {
         match key {
             SharedKey::Authority => self.trust.borrow().issuing.spki_pin().to_hex(),
@@ -203,7 +190,6 @@ impl Keys {
     }
 
     /// Whether the Secret encryption key is the fleet's.
-    #[must_use]
     pub fn status(&self) -> KeyStatus {
         self.status.borrow().clone()
     }
@@ -250,9 +236,6 @@ impl Keys {
     }
 
     /// The key with this id, if held locally, encoded for transfer between hubs.
-    ///
-    /// # Errors
-    /// If it cannot be read.
     pub fn secret(&self, key: SharedKey, id: &str) -> Result<Option<SecretString>, DataDirError> {
         if self.in_use(key) != id {
             return self.stored_key(key, id);

@@ -95,7 +95,6 @@ pub enum DialError {
 }
 
 /// Splits `host:port`; an IPv6 host may be in brackets.
-#[must_use]
 pub fn split_address(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
@@ -145,9 +144,6 @@ impl Dialler {
     }
 
     /// A lazy channel to hub `id` that reconnects with the newest certificate.
-    ///
-    /// # Errors
-    /// If the address is invalid.
     pub fn channel(&self, id: u64, address: &str) -> Result<Channel, DialError> {
         // The scheme is http because the connector below makes the TLS connection itself.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -199,25 +195,21 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    #[must_use]
     pub fn new(own: u64, dialler: Dialler, membership: Arc<dyn Membership>, public_addresses: Vec<String>) -> Self {
         Self { own, dialler, membership, public_addresses, channels: Mutex::default() }
     }
 
     /// This hub's id.
-    #[must_use]
     pub fn own(&self) -> u64 {
         self.own
     }
 
     /// The addresses that were configured for agents and clients. Empty if they connect to the hubs' own addresses.
-    #[must_use]
     pub fn public_addresses(&self) -> &[String] {
         &self.public_addresses
     }
 
     /// Where agents and clients reach the fleet.
-    #[must_use]
     pub fn addresses_for_clients(&self) -> Vec<String> {
         match self.public_addresses.as_slice() {
             [] => self.hubs().into_iter().map(|hub| hub.address).collect(),
@@ -236,13 +228,11 @@ impl Peers {
     }
 
     /// All hubs of the fleet, including this hub.
-    #[must_use]
     pub fn hubs(&self) -> Vec<Hub> {
         self.membership.hubs()
     }
 
     /// Whether a change of voters is in progress.
-    #[must_use]
     pub fn is_changing(&self) -> bool {
         self.membership.is_changing()
     }
@@ -374,9 +364,6 @@ impl Peers {
     }
 
     /// Forwards cluster heartbeats to the leader. A no-op on the leader.
-    ///
-    /// # Errors
-    /// If the leader does not answer.
     pub async fn send_beats_to_leader(&self, beats: Vec<v1::Beat>) -> Result<(), Status> {
         let Some(leader) = self.others().into_iter().find(|hub| hub.leader) else { return Ok(()) };
         let mut client = self.client(&leader).map_err(|error| Status::unavailable(error.to_string()))?;

@@ -70,9 +70,6 @@ pub async fn in_progress(objects: &Objects) -> Result<Option<(Recovery, fluvial_
 }
 
 /// Ends the recovery. Returns whether a recovery was in progress.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn end(objects: &Objects) -> Result<bool, StoreError> {
     while let Some((_, revision)) = in_progress(objects).await? {
         if let TxnOutcome::Committed { .. } = objects.store.txn(Txn::delete(RECOVERY_KEY, revision)).await? {
@@ -83,7 +80,6 @@ pub async fn end(objects: &Objects) -> Result<bool, StoreError> {
 }
 
 /// The "recovering" flag for sessions. True until the store shows otherwise.
-#[must_use]
 pub fn channel() -> (watch::Sender<bool>, watch::Receiver<bool>) {
     watch::channel(true)
 }

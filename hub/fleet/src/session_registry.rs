@@ -91,19 +91,16 @@ impl Registry {
     }
 
     /// The instance id of the cluster's agent, if that agent has a session at this hub.
-    #[must_use]
     pub fn instance(&self, cluster: &str) -> Option<String> {
         self.table().live.get(cluster).map(|live| live.instance.clone())
     }
 
     /// How many clusters have a session here.
-    #[must_use]
     pub fn sessions(&self) -> usize {
         self.table().live.len()
     }
 
     /// The clusters with a session here.
-    #[must_use]
     pub fn clusters(&self) -> Vec<String> {
         self.table().live.keys().cloned().collect()
     }

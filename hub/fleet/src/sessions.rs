@@ -77,7 +77,6 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    #[must_use]
     pub fn new(context: SessionContext) -> Self {
         Self { context, tasks: TaskTracker::new(), ending: CancellationToken::new() }
     }

@@ -85,7 +85,6 @@ impl std::fmt::Debug for Splices {
 }
 
 impl Splices {
-    #[must_use]
     pub fn new(registry: Arc<Registry>, peers: Arc<Peers>, settings: Option<&HubRelay>) -> Self {
         let copier = settings.map(|settings| Copier::new(settings.bytes_per_second));
         Self { registry, peers, copier, entries: Mutex::default() }

@@ -59,9 +59,6 @@ fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
 impl Change {
     /// Commits the plan for `owner`, read at `revision`, in as many transactions as needed. Returns true if all
     /// committed; otherwise the rest is planned again.
-    ///
-    /// # Errors
-    /// As [`Change::commit`].
     pub(super) async fn commit_for(
         self,
         context: &PlannerContext,
@@ -72,9 +69,6 @@ impl Change {
     }
 
     /// Commits in parts, without an owner's revision as a precondition.
-    ///
-    /// # Errors
-    /// As [`Change::commit`].
     pub(super) async fn commit_unbatched(self, context: &PlannerContext) -> Result<bool, ObjectError> {
         self.commit_in_parts(context, None).await
     }

@@ -42,9 +42,6 @@ pub struct Preview {
 
 impl Preview {
     /// Reads what is needed to plan copies of a namespace to the Storages at `targets`.
-    ///
-    /// # Errors
-    /// A store error.
     pub fn load<'a>(
         objects: &'a Objects,
         clock: SharedClock,
@@ -89,7 +86,6 @@ impl Preview {
     }
 
     /// The objects as the preview has left them.
-    #[must_use]
     pub const fn objects(&self) -> &Objects {
         &self.context.objects
     }
@@ -105,18 +101,12 @@ impl Preview {
     }
 
     /// Adds or replaces an object.
-    ///
-    /// # Errors
-    /// If it cannot be encoded.
     pub fn put<R: Resource>(&self, object: &R) -> Result<(), ObjectError> {
         self.overlay.set(object.key(), Some(self.objects().encode(object)?));
         Ok(())
     }
 
     /// Adds or replaces a dataset, with the grant that the API would create for new sources.
-    ///
-    /// # Errors
-    /// A store error.
     pub async fn put_dataset(&self, dataset: &Dataset) -> Result<(), ObjectError> {
         let meta = &dataset.metadata;
         let stored = self.objects().get::<Dataset>(&meta.namespace, &meta.name, Consistency::Stale).await?;
@@ -130,9 +120,6 @@ impl Preview {
     }
 
     /// Records the final report on work that [`Self::plan_operations`] or [`Self::plan_scan`] has returned.
-    ///
-    /// # Errors
-    /// If it cannot be encoded.
     pub fn report(&self, cluster: &str, work: &Work, report: Report) -> Result<(), ObjectError> {
         let key = report_key(cluster, &work.id());
         let json = StoredReport { generation: 0, sequence: 0, report }.to_json();
@@ -149,9 +136,6 @@ impl Preview {
     }
 
     /// Reconciles the operations until they have ended or wait. Returns their work, by cluster.
-    ///
-    /// # Errors
-    /// A store error.
     pub fn plan_operations(&mut self) -> BoxFuture<'_, Result<Vec<(String, Work)>, ObjectError>> {
         Box::pin(async move {
             let mut failures = Failures::default();
@@ -168,9 +152,6 @@ impl Preview {
     }
 
     /// Updates the status of a dataset. Returns the scan that is due and has no report yet, with its cluster.
-    ///
-    /// # Errors
-    /// If the dataset cannot be encoded.
     pub fn plan_scan(&mut self, dataset: &mut Dataset) -> Result<Option<(String, Work)>, ObjectError> {
         self.catch_up();
         let informer = &*self.informer;

@@ -66,7 +66,6 @@ impl SqlError {
     }
 
     /// The limit that the statement exceeds, if that is the error.
-    #[must_use]
     pub fn exceeded_limit(&self) -> Option<&str> {
         self.message.strip_prefix(EXCEEDS)
     }
@@ -80,7 +79,6 @@ impl SqlError {
     }
 
     /// Classifies a message of SQLite, which has one error code for all invalid statements.
-    #[must_use]
     pub fn of_sqlite(message: String) -> Self {
         let states = [
             ("no such table", state::UNDEFINED_TABLE),

@@ -109,9 +109,6 @@ impl TableWriter {
     }
 
     /// Returns the last file. For an empty table, that file has only the schema.
-    ///
-    /// # Errors
-    /// If it cannot be encoded.
     pub fn finish(mut self) -> Result<Part> {
         if self.buffered_bytes > 0 {
             self.write_row_group()?;

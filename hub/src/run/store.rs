@@ -70,7 +70,6 @@ impl HubStore {
     }
 
     /// This hub's view of the membership.
-    #[must_use]
     pub fn members(&self) -> Vec<Member> {
         match self {
             Self::Raft(store) => store.members(),
@@ -85,9 +84,6 @@ impl HubStore {
     }
 
     /// Completes a membership change that a former leader left unfinished. Returns whether there was one.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn settle_members(&self) -> Result<bool, MembershipError> {
         match self {
             Self::Raft(store) => store.settle_members().await,
@@ -98,9 +94,6 @@ impl HubStore {
     }
 
     /// Adds a member.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn add_member(&self, id: u64, address: &str) -> Result<(), MembershipError> {
         match self {
             Self::Raft(store) => store.add_member(id, address).await,
@@ -110,9 +103,6 @@ impl HubStore {
     }
 
     /// Removes a member permanently.
-    ///
-    /// # Errors
-    /// See [`MembershipError`].
     pub async fn remove_member(&self, id: u64) -> Result<(), MembershipError> {
         match self {
             Self::Raft(store) => store.remove_member(id).await,
@@ -134,7 +124,6 @@ impl HubStore {
     }
 
     /// Subscribes to failures that stop the store.
-    #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         match self {
             Self::Raft(store) => store.failures(),
@@ -154,7 +143,6 @@ impl HubStore {
     }
 
     /// Whether no disk operation is outstanding.
-    #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         match self {
             Self::Raft(store) => store.disk_is_idle(),

@@ -49,7 +49,6 @@ pub struct ViewsState {
 }
 
 impl ViewsState {
-    #[must_use]
     pub fn new(
         issuer: Issuer,
         blocks: Blocks,

@@ -123,7 +123,6 @@ pub enum BackupError {
 
 impl BackupError {
     /// Whether a retry may succeed without intervention.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Transfer(error) => error.is_transient(),

@@ -12,7 +12,6 @@ pub struct Meter {
 
 impl Meter {
     /// Returns files done, bytes done, total files and total bytes. All are 0 until the source is listed.
-    #[must_use]
     pub fn now(&self) -> [u64; 4] {
         [&self.counts.files_done, &self.counts.bytes_done, &self.files_total, &self.bytes_total]
             .map(|counter| counter.load(Ordering::Relaxed))

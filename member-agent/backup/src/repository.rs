@@ -111,9 +111,6 @@ pub struct Repository {
 
 impl Repository {
     /// Creates a repository, unless one exists that the password opens. Returns true if it was created.
-    ///
-    /// # Errors
-    /// As [`Repository::open`].
     pub fn create(target: &Target, handle: &Handle, cancel: CancellationToken) -> Result<bool, BackupError> {
         match Self::open(target, handle, cancel.clone()) {
             Ok(_) => return Ok(false),
@@ -188,9 +185,6 @@ impl Repository {
     }
 
     /// Runs `work` under a shared lock, or an exclusive one if `exclusive`.
-    ///
-    /// # Errors
-    /// [`BackupError::Locked`].
     pub fn locked<T>(&self, exclusive: bool, work: impl FnOnce() -> T) -> Result<T, BackupError> {
         let lock = self.lock(exclusive)?;
         let done = work();
@@ -206,9 +200,6 @@ impl Repository {
     }
 
     /// The most recent snapshots, newest first, and the total number of snapshots.
-    ///
-    /// # Errors
-    /// When they cannot be read.
     pub fn snapshots(&self) -> Result<(Vec<Snapshot>, usize), BackupError> {
         let mut all = self.all()?;
         all.sort_by(|a, b| b.time.cmp(&a.time).then_with(|| a.id.cmp(&b.id)));

@@ -42,13 +42,11 @@ pub struct Sources {
 
 impl Sources {
     /// Call this inside the runtime on which the requests are to run.
-    #[must_use]
     pub fn new(mounts: Vec<OpenMount>, budget: Budget, cancel: CancellationToken) -> Self {
         Self { mounts, runtime: Handle::current(), cancel, left: Mutex::new(budget) }
     }
 
     /// What is left of the budget.
-    #[must_use]
     pub fn left(&self) -> Budget {
         *self.left.locked()
     }

@@ -22,7 +22,6 @@ pub(crate) fn mark_verified(file: &File) -> io::Result<()> {
 }
 
 /// Whether a file is still in the cache, and nothing has written to it since it was verified.
-#[must_use]
 pub fn is_untouched(file: &File) -> bool {
     file.metadata().is_ok_and(|found| found.mtime() == i64::from(VERIFIED_TIME) && found.nlink() > 0)
 }
@@ -38,7 +37,6 @@ pub struct CachedFile {
 
 impl CachedFile {
     /// The file's path. The contents at this path never change, but eviction removes the file.
-    #[must_use]
     pub fn path(&self) -> PathBuf {
         object_path(&self.tier, &self.object.to_string())
     }

@@ -34,7 +34,6 @@ pub struct Bed {
 
 impl Bed {
     /// Creates an empty fixture.
-    #[must_use]
     pub fn new(open: Open) -> Self {
         let directory = tempfile::tempdir().expect(WORKS);
         fs::create_dir(directory.path().join("source")).expect(WORKS);
@@ -43,13 +42,11 @@ impl Bed {
     }
 
     /// Opens the engine.
-    #[must_use]
     pub fn engine(&self, quota_bytes: u64) -> Arc<dyn Engine> {
         (self.open)(&self.engine_directory(), &self.blocks, quota_bytes)
     }
 
     /// The directory in which the engine keeps its state.
-    #[must_use]
     pub fn engine_directory(&self) -> std::path::PathBuf {
         self.directory.path().join("engine")
     }
@@ -69,7 +66,6 @@ impl Bed {
     }
 
     /// Builds a version from the current contents of these source files.
-    #[must_use]
     pub fn version(&self, paths: &[&str], digested: bool) -> Root {
         let mut builder = TreeBuilder::new(|_, bytes: Vec<u8>| self.blocks.put(&bytes).map(drop));
         let mut paths: Vec<RelativePath> = paths.iter().map(|path| relative(path)).collect();
@@ -90,7 +86,6 @@ impl Bed {
     }
 
     /// Builds a request to cache version `root` of the dataset called `name`.
-    #[must_use]
     pub fn request(&self, name: &str, root: Root) -> CacheRequest {
         let uri = format!("file://{}", self.directory.path().join("source").display());
         CacheRequest {

@@ -146,9 +146,6 @@ pub type DamageCounts = HashMap<String, u64>;
 #[dyn_async]
 pub trait UncachedFile: Send + Sync {
     /// Reads `length` bytes from `offset`, or fewer at the end of the file.
-    ///
-    /// # Errors
-    /// If the bytes cannot be fetched.
     async fn read(&self, offset: u64, length: u64) -> Result<Bytes, EngineError>;
 }
 
@@ -273,7 +270,6 @@ pub enum EngineError {
 
 impl EngineError {
     /// Whether a retry may succeed without intervention.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Source { source, .. } => source.is_transient(),
@@ -291,7 +287,6 @@ impl EngineError {
     }
 
     /// Whether the error means that the sources could not supply a file with the contents that its version records.
-    #[must_use]
     pub fn is_unreadable_source(&self) -> bool {
         matches!(
             self,
@@ -323,9 +318,6 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Makes `request` the dataset's desired state, keeping files shared with the previous version and dropping the
     /// rest. Durable on return. Does not read the source.
-    ///
-    /// # Errors
-    /// If the version's manifest blocks are missing, or a write fails.
     async fn prepare(&self, request: &CacheRequest) -> Result<(), EngineError> {
         self.prepare_versions(request, &[], &[]).await
     }
@@ -333,9 +325,6 @@ pub trait Engine: Send + Sync + 'static {
     /// Like [`Engine::prepare`], but also holds the versions `others` of the same dataset. The versions share their
     /// identical files. A second request for the same root only adds aliases and fallback sources. Versions that are
     /// already prepared and listed in `mounted` are kept too.
-    ///
-    /// # Errors
-    /// As [`Engine::prepare`].
     async fn prepare_versions(
         &self,
         request: &CacheRequest,
@@ -369,9 +358,6 @@ pub trait Engine: Send + Sync + 'static {
     async fn open(&self, uid: &str, root: Root, path: &RelativePath) -> Result<OpenFile, EngineError>;
 
     /// Opens a file of the prepared version if it is fully cached. Fetches nothing.
-    ///
-    /// # Errors
-    /// As [`Engine::open`].
     async fn open_complete(&self, uid: &str, root: Root, path: &RelativePath) -> Result<Option<OpenFile>, EngineError>;
 
     /// Writes the location table of the prepared version to an unnamed file, and marks the files in it as just opened.
@@ -397,9 +383,6 @@ pub trait Engine: Send + Sync + 'static {
     ) -> Result<Vec<Option<CachedFile>>, EngineError>;
 
     /// Prefetches a file that is likely to be opened soon, if there is space.
-    ///
-    /// # Errors
-    /// As [`Engine::open`].
     async fn prefetch_file(&self, uid: &str, root: Root, path: &RelativePath) -> Result<(), EngineError>;
 
     /// Reads all cached files of a dataset, and removes those that are damaged. The result is part of the dataset's
@@ -415,9 +398,6 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Opens a file of a dataset's main version, if it provably has the contents of a bucket's object with this size and
     /// tag. A file that is not cached yet is fetched on demand.
-    ///
-    /// # Errors
-    /// As [`Engine::open`].
     async fn open_object(
         &self,
         uid: &str,
@@ -441,15 +421,9 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Evicts a dataset's on-demand files, least recently opened first, until it uses at most `most_bytes`. Keeps files
     /// that are open or shared with another dataset. An unknown dataset is not an error.
-    ///
-    /// # Errors
-    /// If a file cannot be removed.
     async fn trim(&self, uid: &str, most_bytes: u64) -> Result<(), EngineError>;
 
     /// Removes a dataset and the files that no other dataset uses. An unknown dataset is not an error.
-    ///
-    /// # Errors
-    /// If a file cannot be removed.
     async fn evict(&self, uid: &str) -> Result<(), EngineError>;
 
     /// Cancels running calls and refuses new loads. Cached data is kept.

@@ -135,9 +135,6 @@ pub struct NodeCache {
 
 impl NodeCache {
     /// Opens the cache, keeping complete files and removing orphaned ones. Blocks while it checks every file.
-    ///
-    /// # Errors
-    /// If a directory or the index is unusable.
     pub fn open(config: NodeCacheConfig) -> Result<Self, EngineError> {
         let NodeCacheConfig { index, tiers, node, blocks, peers, in_flight, check_interval } = config;
         let parts = in_flight.parts.max(u32::try_from(RANGE_BYTES / PART_BYTES).unwrap_or(u32::MAX));
@@ -183,19 +180,16 @@ impl NodeCache {
     }
 
     /// Cache misses since startup: opens of files whose fetch had not started.
-    #[must_use]
     pub fn misses(&self) -> u64 {
         self.shared.misses.load(Ordering::Relaxed)
     }
 
     /// Opens since startup that were not [misses](Self::misses).
-    #[must_use]
     pub fn hits(&self) -> u64 {
         self.shared.hits.load(Ordering::Relaxed)
     }
 
     /// Bytes fetched since startup, from sources and from peers.
-    #[must_use]
     pub fn fetched_bytes(&self) -> FetchedBytes {
         let fetch = &self.shared.fetch;
         FetchedBytes {

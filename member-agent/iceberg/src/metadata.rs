@@ -98,7 +98,6 @@ pub struct Identity {
 
 impl Identity {
     /// Whether this table has continued in the metadata directory of `other`.
-    #[must_use]
     pub fn is_superseded_by(&self, other: &Self) -> bool {
         self.uuid == other.uuid
             && self.updated_ms < other.updated_ms
@@ -107,9 +106,6 @@ impl Identity {
 }
 
 /// The identity of the table with these metadata files, or `None` if the highest-numbered file is not table metadata.
-///
-/// # Errors
-/// If that file cannot be read.
 pub fn identify(files: &dyn Files, paths: &[String]) -> Result<Option<Identity>, Error> {
     let Some(path) = paths.iter().max_by_key(|path| version(path)) else { return Ok(None) };
     Ok(Metadata::parse(path, &files.read(path)?).ok().map(|metadata| Identity {

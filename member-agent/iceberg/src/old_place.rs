@@ -58,7 +58,6 @@ impl OldPlace {
         if patterns.is_empty() { None } else { Regex::new(&format!("(?-u){}", patterns.join("|"))).ok().map(Self) }
     }
 
-    #[must_use]
     pub fn search(&self, data: &[u8]) -> Found {
         let mut unpacked = Vec::new();
         let is_unpacked = data.starts_with(&[0x1f, 0x8b])

@@ -88,7 +88,6 @@ pub struct Client {
 
 impl Client {
     /// Creates a disconnected client. Background messages are sent on `runtime`.
-    #[must_use]
     pub fn new(runtime: Handle, versions: Arc<Versions>) -> Self {
         Self {
             runtime,

@@ -75,15 +75,11 @@ impl Device {
     }
 
     /// Takes over the device of a mount that another process served.
-    #[must_use]
     pub fn inherit(file: OwnedFd, init: Vec<u8>) -> Self {
         Self { file: file.into(), init, fresh: false }
     }
 
     /// Completes the INIT handshake, and returns a session that serves `fs`.
-    ///
-    /// # Errors
-    /// When the exchange with the kernel fails.
     pub fn serve<F: Filesystem>(&self, fs: F) -> io::Result<Session<F>> {
         let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
         nix::sys::socket::setsockopt(&ours, ReceiveTimeout, &TimeVal::new(EXCHANGE_SECONDS, 0))?;
@@ -214,9 +210,6 @@ pub fn make_read_only(directory: &Path) -> io::Result<()> {
 }
 
 /// The topmost mount at a directory.
-///
-/// # Errors
-/// When the mount table cannot be read.
 pub fn mounted_at(directory: &Path) -> io::Result<Option<MountLine>> {
     Ok(mounted_below(directory)?.into_iter().rfind(|line| line.directory == directory))
 }
@@ -238,9 +231,6 @@ pub fn mount_point(directory: &Path) -> io::Result<PathBuf> {
 }
 
 /// The device numbers of [`mounted_below`], which change when a file system that is still open is replaced.
-///
-/// # Errors
-/// When the mount table cannot be read.
 pub fn devices_below(directory: &Path) -> io::Result<String> {
     let mut devices: Vec<_> = mounted_below(directory)?.into_iter().map(|line| line.device).collect();
     // Sort, because the mount table's order differs between mount namespaces.

@@ -248,7 +248,6 @@ impl Shared {
 
 impl DatasetFs {
     /// A file system over these versions.
-    #[must_use]
     pub(crate) fn new(
         versions: Arc<Versions>,
         files: Arc<dyn Files>,

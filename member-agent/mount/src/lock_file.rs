@@ -61,17 +61,11 @@ fn path(data_dir: &Path, mount: &str) -> PathBuf {
 }
 
 /// Whether a live process serves the mount.
-///
-/// # Errors
-/// If the lock file cannot be checked.
 pub fn is_served(data_dir: &Path, mount: &str) -> io::Result<bool> {
     is_locked(&path(data_dir, mount))
 }
 
 /// Whether a file is locked. A missing file is not.
-///
-/// # Errors
-/// If the file cannot be checked.
 pub fn is_locked(file: &Path) -> io::Result<bool> {
     let file = match File::open(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),

@@ -1,13 +1,11 @@
 //! Identifies the current boot of this machine, and its view of mounts.
 
 /// The kernel's boot id, or empty if it is unavailable. The trailing newline stays, because stored records include it.
-#[must_use]
 pub fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
 /// Identifies this machine and its view of mounts, by boot id and mount namespace. Empty if neither is available.
-#[must_use]
 pub fn id() -> String {
     let boot = boot_id();
     let mounts = std::fs::read_link("/proc/self/ns/mnt").unwrap_or_default();

@@ -13,9 +13,6 @@ use crate::device::{self, Access, MountLine};
 pub const PLACEHOLDER_TYPE: &str = "fuse.guard-fluvial";
 
 /// Puts a placeholder on a directory, unless it has files or something is mounted there.
-///
-/// # Errors
-/// If the directory cannot be created, read or mounted on.
 pub fn place(directory: &Path, source: &str) -> io::Result<()> {
     if device::mounted_at(directory)?.is_some() {
         return Ok(());
@@ -30,9 +27,6 @@ pub fn place(directory: &Path, source: &str) -> io::Result<()> {
 
 /// Like [`place`], but first removes a placeholder that another mount left behind. That mount is no longer served, so
 /// it has no claim to the directory.
-///
-/// # Errors
-/// As [`place`].
 pub fn take_over(directory: &Path, source: &str) -> io::Result<()> {
     let is_foreign = |line: &MountLine| is_placeholder(line) && line.source != source;
     if !device::mounted_at(directory)?.as_ref().is_some_and(is_foreign) {
@@ -43,9 +37,6 @@ pub fn take_over(directory: &Path, source: &str) -> io::Result<()> {
 }
 
 /// Removes the placeholder of `source`, and an engine's socket directory that is bound over it.
-///
-/// # Errors
-/// If unmounting fails.
 pub fn remove(directory: &Path, source: &str) -> io::Result<()> {
     let is_own = |line: &MountLine| is_placeholder(line) && line.source == source;
     if device::mounted_below(directory)?.iter().any(is_own) {
@@ -55,7 +46,6 @@ pub fn remove(directory: &Path, source: &str) -> io::Result<()> {
 }
 
 /// Whether a line of the mount table is a placeholder.
-#[must_use]
 pub fn is_placeholder(line: &MountLine) -> bool {
     line.fs_type == PLACEHOLDER_TYPE
 }

@@ -167,9 +167,6 @@ struct RunningSession {
 }
 
 /// Runs the process for `mount` until it is unmounted. `socket` is the agent's socket, in its data directory.
-///
-/// # Errors
-/// See [`ProcessError`].
 pub fn run(socket: PathBuf, mount: String) -> BoxFuture<'static, Result<(), ProcessError>> {
     async move {
         let data_dir = socket.parent().unwrap_or(Path::new("."));

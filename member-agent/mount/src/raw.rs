@@ -15,9 +15,6 @@ use nix::libc;
 use nix::unistd::{ForkResult, Pid, fork};
 
 /// Duplicates `file` onto the session's descriptor `number`.
-///
-/// # Errors
-/// If `dup3` fails.
 pub(crate) fn replace_fd(file: &File, number: i32) -> io::Result<()> {
     // SAFETY: `number` is open and owned by the live session, and the socket it refers to is no longer used. `dup3`
     // replaces it atomically, and the session keeps ownership of the descriptor.

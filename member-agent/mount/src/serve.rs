@@ -135,7 +135,6 @@ pub struct SlotState {
 
 impl Slot {
     /// A mount that no process serves yet.
-    #[must_use]
     pub fn new(
         id: String,
         uid: String,
@@ -182,13 +181,11 @@ impl Slot {
     }
 
     /// Whether the mount process needs network access, because it writes to a bucket.
-    #[must_use]
     pub fn needs_network(&self) -> bool {
         self.targets.borrow().iter().any(|target| !target.uri.starts_with("file://"))
     }
 
     /// Whether the mount is writable.
-    #[must_use]
     pub fn is_writable(&self) -> bool {
         self.writes.is_some()
     }
@@ -222,13 +219,11 @@ impl Slot {
 
     /// The root hashes of the current version and of the most recent earlier versions, to which open files and
     /// directories may still belong.
-    #[must_use]
     pub fn recent_roots(&self) -> Vec<Root> {
         wire::newest(&self.versions.borrow()).iter().map(|version| version.shown.root).collect()
     }
 
     /// What a read-only mount shows now.
-    #[must_use]
     pub fn shown(&self) -> Option<MountContent> {
         self.versions.borrow().last().map(|version| MountContent::Version(version.shown))
     }
@@ -239,7 +234,6 @@ impl Slot {
     }
 
     /// Watches the mount's status.
-    #[must_use]
     pub fn state(&self) -> watch::Receiver<SlotState> {
         self.state.subscribe()
     }
@@ -262,7 +256,6 @@ impl Slot {
     }
 
     /// Whether a successor could take the mount over.
-    #[must_use]
     pub fn has_device(&self) -> bool {
         self.can_take_over(&self.takeover())
     }
@@ -323,9 +316,6 @@ pub async fn request_unmount(socket: &UnixSeqpacket) -> io::Result<()> {
 }
 
 /// Serves a connection whose hello was read, until it breaks or the mount ends.
-///
-/// # Errors
-/// When the socket fails.
 pub fn serve(
     slot: Arc<Slot>,
     engine: Arc<dyn Engine>,

@@ -53,7 +53,6 @@ pub struct Nodes {
 
 impl Nodes {
     /// Reads blocks from this store.
-    #[must_use]
     pub fn new(blocks: BlockStore) -> Self {
         let cache = Arc::new(Cache::with_weighter(NODES, NODES_BYTES, NodeWeight));
         Self { blocks, cache, entries: Arc::new(Cache::new(INODE_CACHE_CAPACITY)) }
@@ -84,7 +83,6 @@ impl Versions {
     }
 
     /// The current version.
-    #[must_use]
     pub fn current(&self) -> Option<(u32, Arc<Tree>)> {
         self.0.read().ignore_poison().last().cloned()
     }
@@ -161,16 +159,12 @@ pub struct Tree {
 
 impl Tree {
     /// Creates the tree of a version. Its blocks are read later, when they are needed.
-    #[must_use]
     pub fn new(version: ShownVersion, nodes: Nodes) -> Self {
         let ShownVersion { root, top_mode, owner } = version;
         Self { root, top_mode, owner, nodes }
     }
 
     /// Looks up an entry and its pre-order index by path.
-    ///
-    /// # Errors
-    /// As [`Tree::entry_at`].
     pub fn find(&self, path: &RelativePath) -> Result<Option<(u64, Item)>, ReadError> {
         let mut found = self.entry_at(0)?.map(|top| (0, top.item.clone()));
         for name in path.components() {
@@ -181,9 +175,6 @@ impl Tree {
     }
 
     /// Looks up an entry by pre-order index.
-    ///
-    /// # Errors
-    /// If a block is missing or invalid.
     pub fn entry_at(&self, preorder: u64) -> Result<Option<Arc<IndexedEntry>>, ReadError> {
         let key = (self.root, self.top_mode, preorder);
         if let Some(place) = self.nodes.entries.get(&key) {
@@ -203,17 +194,11 @@ impl Tree {
     }
 
     /// Looks up a directory entry and its pre-order index by name.
-    ///
-    /// # Errors
-    /// As [`Tree::entry_at`].
     pub fn child(&self, directory: &BlockRef, preorder: u64, name: &str) -> Result<Option<(u64, Item)>, ReadError> {
         preorder::child(directory, preorder, name, &|hash| self.nodes.get(hash))
     }
 
     /// Visits a directory's entries, starting at the pre-order index `from`.
-    ///
-    /// # Errors
-    /// As [`Tree::entry_at`].
     pub fn entries<V>(&self, directory: &BlockRef, preorder: u64, from: u64, visit: &mut V) -> Result<(), ReadError>
     where
         V: FnMut(u64, &PageEntry) -> ControlFlow<()>,
@@ -231,9 +216,6 @@ impl Tree {
     }
 
     /// The totals of the whole tree, such as its number of files and bytes.
-    ///
-    /// # Errors
-    /// As [`Tree::entry_at`].
     pub fn totals(&self) -> Result<fluvial_base::manifest::Totals, ReadError> {
         Ok(self.nodes.get(&self.root.block())?.totals())
     }

@@ -87,7 +87,6 @@ impl ChartSettings {
     }
 
     /// The environment variables for the containers that the operator adds, and for engine pods.
-    #[must_use]
     pub fn env(&self) -> Vec<Value> {
         self.helper("env").and_then(Value::as_array).cloned().unwrap_or_default()
     }

@@ -33,9 +33,6 @@ pub struct ClaimUser {
 pub type ClaimUsers = Arc<[ClaimUser]>;
 
 /// Lists the pods of a namespace that have claims, from the API server's cache.
-///
-/// # Errors
-/// If the request fails.
 pub async fn users(client: &Client, namespace: &str) -> Result<ClaimUsers, Error> {
     let unfinished = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed").match_any();
     let pods = Api::<Pod>::namespaced(client.clone(), namespace).list(&unfinished).await;

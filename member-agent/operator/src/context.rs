@@ -117,7 +117,6 @@ pub(crate) fn now() -> Timestamp {
 }
 
 /// Forced server-side apply with our field manager.
-#[must_use]
 pub fn apply_params() -> PatchParams {
     PatchParams::apply(MANAGER).force()
 }

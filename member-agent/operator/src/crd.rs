@@ -61,7 +61,6 @@ pub fn files() -> Result<Vec<File>, NoYaml> {
 }
 
 /// The definition of one kind.
-#[must_use]
 pub fn definition(kind: &Kind) -> Value {
     let info = &kind.info;
     let mut names = json!({

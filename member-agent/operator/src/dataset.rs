@@ -209,7 +209,6 @@ impl Inputs<'_> {
     }
 
     /// Whether the cluster's cache is ready to serve the Dataset to pods.
-    #[must_use]
     pub fn is_served(&self) -> bool {
         self.is_to_be_served()
             && self
@@ -223,7 +222,6 @@ impl Inputs<'_> {
     }
 
     /// When a Dataset without a status last made progress: its creation, or now if its claim is bound.
-    #[must_use]
     pub fn progress_time(&self) -> Option<Timestamp> {
         if self.dataset.status.is_some() {
             return None;
@@ -235,7 +233,6 @@ impl Inputs<'_> {
     /// How long to defer the first status of a Dataset that is on its way to being served. `last_progress` is the
     /// latest [`Self::progress_time`] of all Datasets. Without the delay, most status writes and events of a burst of
     /// new Datasets would only say that they are waiting, and would slow down what they wait for.
-    #[must_use]
     pub fn status_delay(&self, last_progress: Timestamp) -> Option<Duration> {
         let is_well = self.known_as.is_ok()
             && self.surroundings.exporter.is_none()
@@ -251,7 +248,6 @@ impl Inputs<'_> {
 }
 
 /// Whether the hub created the Dataset here for a Placement.
-#[must_use]
 pub fn is_from_hub(dataset: &Dataset) -> bool {
     dataset.metadata.labels.contains_key(FROM_HUB)
 }
@@ -274,7 +270,6 @@ pub(crate) fn is_left_over(object: &ObjectMeta, uid: &str) -> bool {
 }
 
 /// Candidate PV names, preferred first. The first can collide, as for `a-b/c` and `a/b-c`.
-#[must_use]
 pub fn volume_names(dataset: &Dataset) -> [String; 2] {
     let meta = &dataset.metadata;
     let name = format!("{}-{}", meta.namespace, meta.name);
@@ -294,7 +289,6 @@ fn size(dataset: &Dataset, default: &str) -> Value {
 }
 
 /// Builds the PersistentVolume `name`. `handle` is the dataset's `NAMESPACE/NAME` on the hub.
-#[must_use]
 pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Value {
     let meta = &dataset.metadata;
     let read_only = !access_modes(dataset).iter().any(|mode| mode == "ReadWriteMany");
@@ -315,7 +309,6 @@ pub fn volume(dataset: &Dataset, name: &str, handle: &str, driver: &str) -> Valu
 /// The claim is bound through its volume's `claimRef`, and the selector excludes other people's volumes. `volumeName`
 /// is not set: two workers of Kubernetes' volume controller would then race to update the volume, and after a conflict
 /// the claim would wait up to 15 s for the next resync.
-#[must_use]
 pub fn claim(dataset: &Dataset) -> Value {
     let meta = &dataset.metadata;
     json!({
@@ -335,7 +328,6 @@ pub fn claim(dataset: &Dataset) -> Value {
 }
 
 /// Computes the Dataset's status.
-#[must_use]
 pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     let Inputs { dataset, runtime, choice, dataset_state, referencing_datasets, now, .. } = *inputs;
     let meta = &dataset.metadata;

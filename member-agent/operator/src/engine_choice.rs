@@ -21,7 +21,6 @@ pub enum Choice {
 }
 
 impl Choice {
-    #[must_use]
     pub fn new(dataset: &Dataset, runtime: Runtime, enabled: &EnabledEngines) -> Self {
         let runtime = Runtime { cluster: Some(enabled.cluster.clone()), ..runtime };
         let Some(name) = &runtime.engine else { return Self::Native };

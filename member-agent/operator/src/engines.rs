@@ -93,13 +93,11 @@ impl EnginePods {
     }
 
     /// Whether the pods, profiles and classes have been listed.
-    #[must_use]
     pub fn is_synced(&self) -> bool {
         self.pods.is_synced() && self.templates.iter().all(|(_, _, known)| known.is_synced())
     }
 
     /// The names of the enabled engines, profiles and classes included.
-    #[must_use]
     pub fn enabled(&self) -> BTreeSet<String> {
         let mut names: BTreeSet<String> = self.config.images.keys().cloned().collect();
         for (prefix, _, known) in &self.templates {
@@ -109,7 +107,6 @@ impl EnginePods {
     }
 
     /// Notifies when a profile or class changes.
-    #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {
         self.templates_changed.subscribe()
     }
@@ -123,13 +120,11 @@ impl EnginePods {
     }
 
     /// What the nodes need to know of an engine's profile or class.
-    #[must_use]
     pub fn template(&self, engine: &str) -> Option<Template> {
         self.source(engine)?.template()
     }
 
     /// The uids of the datasets that have pods.
-    #[must_use]
     pub fn datasets(&self) -> BTreeSet<String> {
         let live = self.pods.state().into_iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
         live.filter_map(|pod| pod.labels().get(DATASET_UID).cloned()).collect()
@@ -203,9 +198,6 @@ impl EnginePods {
     }
 
     /// Deletes everything of a dataset's engine, and waits for its pods to end.
-    ///
-    /// # Errors
-    /// If a request to the API server fails.
     pub async fn remove(&self, uid: &str) -> kube::Result<()> {
         let labelled = ListParams::default().labels(&format!("{DATASET_UID}={uid}"));
         // Delete pods last: leftover pods are how an interrupted removal is detected.

@@ -17,7 +17,6 @@ const ACCOUNT: &str = "fluvial-member";
 
 /// The shell command that grants the agent the Secrets that a namespace's objects use and, with `jobs`, the logs of its
 /// pods.
-#[must_use]
 pub fn command(namespace: &str, agent_namespace: &str, jobs: bool) -> String {
     let agent = if agent_namespace == DEFAULT_NAMESPACE {
         String::new()
@@ -28,7 +27,6 @@ pub fn command(namespace: &str, agent_namespace: &str, jobs: bool) -> String {
 }
 
 /// The names of the Secrets that the spec of a Dataset or DataMigrate refers to.
-#[must_use]
 pub fn secrets_of(spec: &Value) -> BTreeSet<String> {
     let (mut names, mut pending) = (BTreeSet::new(), vec![spec]);
     while let Some(value) = pending.pop() {
@@ -40,7 +38,6 @@ pub fn secrets_of(spec: &Value) -> BTreeSet<String> {
 }
 
 /// The Roles and RoleBindings that grant these Secrets and, with `jobs`, the logs of the namespace's pods.
-#[must_use]
 pub fn objects(namespace: &str, agent_namespace: &str, secrets: &BTreeSet<String>, jobs: bool) -> Vec<Value> {
     const GROUP: &str = "rbac.authorization.k8s.io";
     let named = json!({ "apiGroups": [""], "resources": ["secrets"], "resourceNames": secrets, "verbs": ["get"] });

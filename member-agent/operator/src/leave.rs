@@ -31,9 +31,6 @@ pub struct RemainingObjects {
 }
 
 /// Runs one cleanup pass. Call it after the operator has stopped, until nothing remains.
-///
-/// # Errors
-/// If an API server request fails.
 pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<RemainingObjects, Error>> {
     async move {
         claims::receiver::sweep(client, Vec::new).await?;

@@ -36,7 +36,6 @@ pub const UNTAINTED: &str = "untainted";
 
 /// The name of the rule that a node meets if it has this host directory of a dataset. `dataset` is the dataset's name
 /// on the hub.
-#[must_use]
 pub fn folder_rule(namespace: &str, dataset: &str, folder: &Uri) -> String {
     short_hash(&format!("{namespace}/{dataset} {}", folder.path().trim_matches('/')), 16)
 }

@@ -34,7 +34,6 @@ pub const NO_NODE_MATCHES: &str =
 const SELECTOR: &str = "app.kubernetes.io/name=fluvial-node";
 
 /// Extracts the settings of a runtime that apply to its dataset.
-#[must_use]
 pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
     let reported = |pointer: &str| runtime.data.pointer(pointer);
     let workers = match kind {
@@ -61,13 +60,11 @@ pub fn bound(kind: &str, runtime: &DynamicObject) -> BoundRuntime {
 }
 
 /// The runtime of a Fluid-served Dataset. Fluid manages its replicas and quota.
-#[must_use]
 pub fn bound_to_fluid(kind: &str) -> BoundRuntime {
     BoundRuntime { kind: Some(kind.to_owned()), served_by_fluid: Some(true), ..BoundRuntime::default() }
 }
 
 /// Extracts Fluid's status for a Dataset served by this runtime kind.
-#[must_use]
 pub fn fluid_status(dataset: &Dataset, kind: &str) -> FluidStatus {
     let cached = dataset.status.as_ref().and_then(|status| status.cache_states.get("cached"));
     // Fluid writes the size as text, such as `1.50GiB` or `N/A`.
@@ -90,9 +87,6 @@ pub struct Runtime<'a> {
 }
 
 /// Derives a runtime's status from the status of its `dataset`; `None` if unchanged.
-///
-/// # Errors
-/// If the current status cannot be decoded.
 pub fn status(
     runtime: &Runtime<'_>,
     dataset: &DatasetStatus,

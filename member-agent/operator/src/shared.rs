@@ -44,7 +44,6 @@ pub(crate) struct Referrer {
 }
 
 /// The Dataset that this one references, if any.
-#[must_use]
 pub fn refers_to(dataset: &Dataset) -> Option<Result<NamespacedName, Refused>> {
     let mounts = &dataset.spec.mounts;
     let point = mounts.iter().find_map(|mount| mount.mount_point.strip_prefix(SCHEME))?;

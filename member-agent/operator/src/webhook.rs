@@ -223,9 +223,6 @@ async fn answer(State(webhook): State<Arc<Webhook>>, Json(review): Json<Review>)
 }
 
 /// Serves the webhook.
-///
-/// # Errors
-/// If the address cannot be bound.
 pub(crate) async fn run(context: Arc<Context>, nodes: Informer<Node>, config: &Config) -> io::Result<()> {
     let listener = TcpListener::bind(config.listen)?;
     listener.set_nonblocking(true)?;

@@ -49,7 +49,6 @@ pub struct Sockets {
 impl Sockets {
     /// Derives the socket paths. `endpoint` defaults to the standard plugin path under the `kubelet` directory. Returns
     /// `None` if neither is given.
-    #[must_use]
     pub fn new(endpoint: Option<PathBuf>, kubelet: Option<PathBuf>) -> Option<Self> {
         let usual = kubelet.as_ref().map(|folder| folder.join("plugins").join(DRIVER).join("csi.sock"));
         let registration =
@@ -67,9 +66,6 @@ pub struct Driver {
 
 impl Driver {
     /// Binds the sockets. `node` is the Kubernetes node name, and `in_pod` whether the agent runs in a pod.
-    ///
-    /// # Errors
-    /// If a socket cannot be bound.
     pub fn open(sockets: &Sockets, node: &str, volumes: Volumes, in_pod: bool) -> Result<Self, Error> {
         let shared = if in_pod { sockets.kubelet.clone() } else { None };
         let writable = sockets.endpoint.with_file_name(WRITABLE);

@@ -148,9 +148,6 @@ pub enum Error {
 }
 
 /// Returns a short path to the mount socket via `/proc/self/fd`, avoiding the 107-byte limit on socket paths.
-///
-/// # Errors
-/// If the directory cannot be opened.
 pub fn socket_in(data_dir: &Path) -> io::Result<(std::fs::File, PathBuf)> {
     use std::os::fd::AsRawFd;
     let directory = std::fs::File::open(data_dir)?;
@@ -160,9 +157,6 @@ pub fn socket_in(data_dir: &Path) -> io::Result<(std::fs::File, PathBuf)> {
 
 impl Mounts {
     /// Listens for mount processes, which are started with `starter`. A writable mount stages at most `staging_bytes`.
-    ///
-    /// # Errors
-    /// When the socket cannot be created.
     pub fn open(
         data_dir: &Path,
         starter: MountLauncher,
@@ -266,13 +260,11 @@ impl Mounts {
     }
 
     /// Where a writable mount stages files, and how much.
-    #[must_use]
     pub fn staging(&self, id: &str) -> StagingSpec {
         StagingSpec { directory: self.shared.data_dir.join(STAGING).join(id), most_bytes: self.shared.staging_bytes }
     }
 
     /// Whether the dataset with this uid is mounted.
-    #[must_use]
     pub fn show(&self, uid: &str) -> bool {
         self.entries().values().any(|entry| entry.slot.uid == uid)
     }
@@ -301,7 +293,6 @@ impl Mounts {
     }
 
     /// Creates a mount or switches its version, and returns a watch on its status.
-    #[must_use]
     pub fn set_desired(&self, desired: &DesiredMount) -> watch::Receiver<MountState> {
         let mut entries = self.entries();
         if let Some(not_mounted) = self.shared.closed.get() {
@@ -344,9 +335,6 @@ impl Mounts {
 
     /// Covers the directory with a placeholder. File operations there then fail until the directory is mounted, or
     /// until [`Self::remove_mount`] is called.
-    ///
-    /// # Errors
-    /// If the placeholder cannot be mounted.
     pub async fn cover(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         if self.shared.closed.get().is_some() || !needs_placeholder(directory) {
             return Ok(());
@@ -365,9 +353,6 @@ impl Mounts {
     }
 
     /// Unmounts, and returns once the directory is free. Open files stay usable.
-    ///
-    /// # Errors
-    /// On timeout.
     pub async fn remove_mount(&self, id: &str, directory: &Path, source: &str) -> Result<(), Error> {
         self.unmount(id, directory, source).await?;
         self.placeholders().remove(id);
@@ -429,21 +414,16 @@ async fn change_placeholder(
 }
 
 /// Whether a DatasetMount at this directory needs a [placeholder](DesiredMount::has_placeholder).
-#[must_use]
 pub fn needs_placeholder(directory: &Path) -> bool {
     !directory.starts_with(JOB_MOUNTS)
 }
 
 /// The source name in mount tables: the dataset and the mount id.
-#[must_use]
 pub fn source(dataset: &DatasetKey, mount: &str) -> String {
     format!("{}/{}@{mount}", dataset.namespace, dataset.name)
 }
 
 /// Whether a directory is a job's dataset mount point. If so, makes the root of job mounts owner-only.
-///
-/// # Errors
-/// If that root cannot be created or restricted.
 pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
     if !Path::new(directory).starts_with(JOB_MOUNTS) {
         return Ok(false);
@@ -458,9 +438,6 @@ pub async fn is_job_mount(directory: &str) -> Result<bool, Error> {
 }
 
 /// Creates a mount point's parent directories and returns its canonical path.
-///
-/// # Errors
-/// If the path cannot be created or resolved.
 pub async fn resolve(directory: &Path) -> Result<PathBuf, Error> {
     let owned = directory.to_owned();
     let resolve = move || {

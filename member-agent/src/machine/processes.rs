@@ -70,7 +70,6 @@ pub fn user(name: &str) -> io::Result<(u32, u32)> {
 
 impl Processes {
     /// Manages the jobs in a data directory. Supervisors run `program`; jobs run as `user`, by default the agent's.
-    #[must_use]
     pub fn new(data_dir: &Path, program: PathBuf, user: Option<(u32, u32)>) -> Self {
         Self { folder: data_dir.join(FOLDER), program, user, ending: Arc::default() }
     }
@@ -80,7 +79,6 @@ impl Processes {
     }
 
     /// The path of a job's log, which may not exist.
-    #[must_use]
     pub fn log(&self, operation: &str) -> PathBuf {
         self.of(operation).join(LOG)
     }
@@ -153,9 +151,6 @@ impl Processes {
     }
 
     /// Pauses a job until it is next reconciled.
-    ///
-    /// # Errors
-    /// On disk errors.
     pub fn pause(&self, work: &ProcessWork) -> io::Result<()> {
         let folder = self.of(&work.operation);
         // A job without a directory has not started, and needs no pausing.
@@ -163,9 +158,6 @@ impl Processes {
     }
 
     /// Stops a job and deletes its state and log. Blocks until it exits.
-    ///
-    /// # Errors
-    /// On timeout or disk errors.
     pub fn remove(&self, work: &ProcessWork) -> io::Result<()> {
         let folder = self.of(&work.operation);
         if !folder.exists() {

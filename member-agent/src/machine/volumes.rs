@@ -210,9 +210,6 @@ struct Shared {
 
 impl Volumes {
     /// Resumes previously staged volumes and manages them until `cancel`, which leaves the mounts in place.
-    ///
-    /// # Errors
-    /// If the volume list cannot be read.
     pub fn open(
         data_dir: &Path,
         stores: Stores,
@@ -267,9 +264,6 @@ impl Volumes {
     }
 
     /// [`Self::stage`] for pods with this `fsGroup`.
-    ///
-    /// # Errors
-    /// As [`Volumes::stage`].
     pub async fn stage_for_group(
         &self,
         dataset: DatasetName<'_>,
@@ -283,7 +277,6 @@ impl Volumes {
 
     /// The extra mount that a new pod with this `fsGroup` needs. `None` if the pod can use the volume that is staged at
     /// `directory`. This blocks on the file system.
-    #[must_use]
     pub fn extra_mount(&self, directory: &Path, fs_group: Option<u32>) -> Option<ExtraMount> {
         let directory = fluvial_mount::device::mount_point(directory).ok()?;
         let staged = self.shared.staged().get(&directory)?.volume.clone();
@@ -297,9 +290,6 @@ impl Volumes {
     }
 
     /// Makes an [extra mount](Self::extra_mount) under `folder`, and returns its path.
-    ///
-    /// # Errors
-    /// As [`Volumes::stage`].
     pub async fn stage_extra(&self, extra: &ExtraMount, folder: &Path) -> Result<PathBuf, Error> {
         let ExtraMount { dataset, suffix, moved_to, fs_group } = extra;
         let group = fs_group.map(|group| format!("+{group}")).unwrap_or_default();
@@ -311,9 +301,6 @@ impl Volumes {
 
     /// Mounts a dataset's sources under `folder`, writable by every pod that can reach them, and returns the path.
     /// `None` if pods cannot write to the dataset.
-    ///
-    /// # Errors
-    /// As [`Volumes::stage`].
     pub async fn stage_writable(&self, dataset: DatasetName<'_>, folder: &Path) -> Result<Option<PathBuf>, Error> {
         if split_reference(dataset.1).1.is_some() {
             return Ok(None);
@@ -380,9 +367,6 @@ impl Volumes {
     }
 
     /// Unstages the volume at a directory, if any. Unstaging a dataset's last volume also removes its extra mounts.
-    ///
-    /// # Errors
-    /// If unmounting or persisting fails.
     pub async fn unstage(&self, directory: &Path) -> Result<(), Error> {
         let directory = mounts::resolve(directory).await?;
         let _guard = self.shared.staging_lock.lock().await;
@@ -428,26 +412,22 @@ impl Volumes {
     }
 
     /// Watches a token that changes whenever pods write, by the dataset's cache id.
-    #[must_use]
     pub fn written(&self) -> watch::Receiver<BTreeMap<String, String>> {
         self.shared.written.subscribe()
     }
 
     /// Watches the reads of pods that fail or wait.
-    #[must_use]
     pub fn failed_reads(&self) -> watch::Receiver<FailedReads> {
         self.shared.failed_reads.subscribe()
     }
 
     /// Watches which holds (requests to stop writing) the writable volumes have confirmed. A volume is listed before it
     /// reads its assignment, so that no hold counts as confirmed while that volume may still write.
-    #[must_use]
     pub fn holds(&self) -> watch::Receiver<VolumeHolds> {
         self.shared.holds.subscribe()
     }
 
     /// The status of the volume behind a mount, or `None` if it does not belong to the dataset.
-    #[must_use]
     pub fn volume_status(&self, dataset: DatasetName<'_>, mount: &MountLine) -> Option<VolumeStatus> {
         let staged = self.shared.staged();
         let ours = staged.values().find(|Staged { volume, .. }| match volume.backing {
@@ -459,7 +439,6 @@ impl Volumes {
     }
 
     /// Whether a staged volume uses the mount with this id.
-    #[must_use]
     pub fn has_mount(&self, id: &str) -> bool {
         self.shared.has_mount(id)
     }
@@ -475,7 +454,6 @@ impl Volumes {
     }
 
     /// Whether the dataset is assigned to this cluster.
-    #[must_use]
     pub fn has(&self, dataset: DatasetName<'_>) -> bool {
         self.shared.find(dataset).is_some()
     }

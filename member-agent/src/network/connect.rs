@@ -33,9 +33,6 @@ pub enum Error {
 }
 
 /// Extracts HOST:PORT from an address with an optional `https://` prefix and trailing slash.
-///
-/// # Errors
-/// [`Error::Address`].
 pub fn address(text: &str) -> Result<String, Error> {
     let wrong = || Error::Address { address: text.to_owned() };
     let bare = text.strip_prefix("https://").unwrap_or(text);
@@ -83,9 +80,6 @@ pub(super) fn server_name(address: &str) -> Result<ServerName<'static>, Error> {
 }
 
 /// Connects to a hub, and returns once TLS is done.
-///
-/// # Errors
-/// What the network or TLS report.
 pub async fn connect(address: &str, tls: Arc<ClientConfig>) -> Result<Channel, Error> {
     connect_to(Destination::Outside, address, tls).await
 }

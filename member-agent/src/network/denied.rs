@@ -48,19 +48,16 @@ impl Denials {
     }
 
     /// The list in force.
-    #[must_use]
     pub fn list(&self) -> Arc<DenyList> {
         self.list.clone()
     }
 
     /// Notifies whenever the list changes.
-    #[must_use]
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
 
     /// Returns the full list in wire format.
-    #[must_use]
     pub fn to_wire(&self) -> v1::Denied {
         let current = self.list.current();
         let identity = |(identity, before): (&String, &Timestamp)| v1::DeniedIdentity {

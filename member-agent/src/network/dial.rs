@@ -44,21 +44,16 @@ pub struct Dialler {
 
 impl Dialler {
     /// Creates a dialler with this agent's credentials.
-    #[must_use]
     pub fn new(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: Denials) -> Self {
         Self { credentials, trust_domain, denied, destination: Destination::OwnCluster, splices: Splices::default() }
     }
 
     /// The same dialler for the agents of other clusters.
-    #[must_use]
     pub fn for_other_clusters(&self) -> Self {
         Self { destination: Destination::Outside, ..self.clone() }
     }
 
     /// Returns a channel to `expected` at `address` (`HOST:PORT`).
-    ///
-    /// # Errors
-    /// If the address is invalid.
     pub fn channel(&self, address: &str, expected: &Identity) -> Result<Channel, connect::Error> {
         let address = connect::address(address)?;
         let endpoint = endpoint(&address)?;
@@ -72,9 +67,6 @@ impl Dialler {
 
     /// A connection to `expected` at `address` (`HOST:PORT`) that speaks the protocol `alpn`, within
     /// [`CONNECT_TIMEOUT`].
-    ///
-    /// # Errors
-    /// What the network or TLS report.
     pub async fn dial(&self, address: &str, expected: &Identity, alpn: &[u8]) -> io::Result<TlsStream<Stream>> {
         let connect = async { self.handshake(self.destination.connect(address).await?, expected, alpn).await };
         tokio::time::timeout(CONNECT_TIMEOUT, connect).await?

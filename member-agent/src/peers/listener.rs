@@ -93,16 +93,12 @@ impl Port {
     }
 
     /// Starts serving.
-    ///
-    /// # Errors
-    /// If the local address cannot be read.
     pub fn serve(self, handler: AgentHandler) -> std::io::Result<RunningServer> {
         listen::serve(self.listener, handler.authenticator.clone(), Arc::new(handler), MAX_CONNECTIONS)
     }
 }
 
 /// Builds the authenticator of incoming connections.
-#[must_use]
 pub fn authenticator(credentials: Arc<Reloadable>, trust_domain: TrustDomain, denied: &Denials) -> Authenticator {
     Authenticator { credentials, trust_domain, denied: denied.list(), denied_changed: denied.changed() }
 }
@@ -127,7 +123,6 @@ pub struct Rules {
 
 impl Rules {
     /// Whether a caller may call a gRPC service.
-    #[must_use]
     pub fn allow(&self, service: &str, identity: Option<&Identity>) -> bool {
         let is_ours = identity.and_then(Identity::cluster) == Some(&self.cluster);
         match (service, identity) {

@@ -123,7 +123,6 @@ struct Table {
 
 impl Nodes {
     /// Creates an empty registry that publishes the peer list to `sharing`.
-    #[must_use]
     pub fn new(
         cluster: &str,
         stores: Stores,
@@ -168,19 +167,16 @@ impl Nodes {
     }
 
     /// Notifies on every node report, connect and disconnect.
-    #[must_use]
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.shared.changed.subscribe()
     }
 
     /// Capacity and usage of every connected node.
-    #[must_use]
     pub fn usage(&self) -> Vec<NodeUsage> {
         self.table().nodes.values().flat_map(|known| known.report.nodes.clone()).collect()
     }
 
     /// Returns a node's report for this generation, or `None` if it is disconnected or has not reported.
-    #[must_use]
     pub fn last_report(&self, node: &str, id: &str, generation: u64) -> Option<Report> {
         let table = self.table();
         let stored = table.nodes.get(node)?.reports.get(id)?;
@@ -202,7 +198,6 @@ impl Nodes {
     }
 
     /// Each connected node's latest report on its own part of an engine.
-    #[must_use]
     pub fn engine_reports(&self, id: &str) -> Vec<NodeReport> {
         let own = |(name, known): (&String, &NodeState)| match &known.reports.get(id)?.report {
             Report::Engine(report) => report.nodes.iter().find(|node| node.node == *name).cloned(),
@@ -212,26 +207,22 @@ impl Nodes {
     }
 
     /// The name of the cluster.
-    #[must_use]
     pub fn cluster(&self) -> &str {
         &self.shared.cluster
     }
 
     /// The names of the connected nodes.
-    #[must_use]
     pub fn names(&self) -> Vec<String> {
         self.table().nodes.keys().cloned().collect()
     }
 
     /// A connected node's latest report about itself.
-    #[must_use]
     pub fn agent_report(&self, node: &str) -> Option<AgentReport> {
         Some(self.table().nodes.get(node)?.report.clone())
     }
 
     /// Chooses the connected node that scans a dataset's folders for this agent. The node must have the folders, and
     /// preferably has no taints.
-    #[must_use]
     pub fn scanner(&self, work: &ScanWork) -> Option<String> {
         if self.shared.caches {
             return None;
@@ -262,27 +253,21 @@ impl Nodes {
     }
 
     /// Whether any engine has a directory on a connected node.
-    #[must_use]
     pub fn has_engine_data(&self) -> bool {
         self.table().nodes.values().any(|node| node.report.has_engine_data)
     }
 
     /// The uids of the datasets that pods have mounted. A uid appears once for each connected node that mounts it.
-    #[must_use]
     pub fn mounted(&self) -> Vec<String> {
         self.table().nodes.values().flat_map(|node| node.report.mounted.iter().cloned()).collect()
     }
 
     /// Whether a node has a session.
-    #[must_use]
     pub fn is_connected(&self, node: &str) -> bool {
         self.table().nodes.contains_key(node)
     }
 
     /// Records this machine's report `own` and writes the merged cluster report.
-    ///
-    /// # Errors
-    /// If the ledger write fails.
     pub fn publish(&self, ledger: &Ledger, id: &str, generation: u64, mut own: Report) -> Result<(), ledger::Error> {
         match &mut own {
             Report::Cache(report) => {
@@ -444,7 +429,6 @@ impl Nodes {
     }
 
     /// This machine's latest unmerged load report, at any generation.
-    #[must_use]
     pub fn own_load(&self, id: &str) -> Option<LoadReport> {
         match self.table().own.get(id) {
             Some((_, Report::Load(load))) => Some(load.clone()),

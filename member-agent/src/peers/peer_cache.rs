@@ -47,7 +47,6 @@ pub struct RangeServer {
 impl RangeServer {
     /// Creates a server that buffers at most `ranges` ranges. If a peer stalls, the listener's keepalive pings close
     /// its connection and free its buffers.
-    #[must_use]
     pub fn new(cache: Arc<NodeCache>, ranges: usize) -> Self {
         Self { cache, permits: Arc::new(Semaphore::new(ranges)) }
     }

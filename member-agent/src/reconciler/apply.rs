@@ -41,7 +41,6 @@ pub struct Runner {
 
 impl Runner {
     /// Creates a runner whose tasks do their work through `dispatcher`.
-    #[must_use]
     pub fn new(dispatcher: Arc<Dispatcher>) -> Self {
         let (running, assignments, ended) = Default::default();
         let rotation = Arc::new(Rotation::new(dispatcher.core.ledger.clone(), dispatcher.core.env.kubernetes.clone()));
@@ -49,13 +48,11 @@ impl Runner {
     }
 
     /// The tasks that ran to completion.
-    #[must_use]
     pub fn ended(&self) -> &Ended {
         &self.ended
     }
 
     /// The running tasks among the assignments in `due`.
-    #[must_use]
     pub fn running(&self, due: &Due) -> Vec<Running> {
         let tasks: Vec<&Task> = match due {
             Due::All => self.running.values().collect(),

@@ -32,7 +32,6 @@ impl Due {
 }
 
 /// Reads the assignments in `due` from the ledger.
-#[must_use]
 pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
     let entries = match due {
         Due::All => ledger.changed_since(0).entries,

@@ -60,7 +60,6 @@ pub enum Step {
 }
 
 /// Returns the steps that converge `running` on `assigned`: stops first, each kind in id order.
-#[must_use]
 pub fn plan(assigned: &[Assigned], running: &[Running]) -> Vec<Step> {
     let tasks: BTreeMap<&str, &Running> = running.iter().map(|task| (task.id.as_str(), task)).collect();
     let known: BTreeSet<&str> = assigned.iter().map(|assigned| assigned.id.as_str()).collect();

@@ -192,19 +192,16 @@ impl From<fluvial_model::manifest::PathError> for WorkError {
 }
 
 /// Whether the engine failed only because manifest blocks are missing locally. They can be pulled from the hub.
-#[must_use]
 pub fn lacks_blocks(error: &EngineError) -> bool {
     matches!(error, EngineError::Manifest { source, .. } if matches!(**source, ReadError::Missing { .. }))
 }
 
 /// Converts manifest totals for a report.
-#[must_use]
 pub fn totals(totals: fluvial_model::manifest::Totals) -> Totals {
     Totals { files: totals.files, directories: totals.dirs, bytes: totals.bytes }
 }
 
 /// Converts a copy phase for a report.
-#[must_use]
 pub fn phase(phase: Phase) -> MigratePhase {
     match phase {
         Phase::Listing => MigratePhase::Planning,
@@ -214,7 +211,6 @@ pub fn phase(phase: Phase) -> MigratePhase {
 }
 
 /// Builds the report of a completed copy.
-#[must_use]
 pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
     let totals = totals(copied.totals);
     let progress = kinds::Progress {
@@ -264,14 +260,12 @@ pub fn copied(copied: &CopyReport, target: &Endpoint) -> MigrateReport {
 }
 
 /// Converts the inventory of kept versions for a report.
-#[must_use]
 pub fn inventory(found: &fluvial_transfer::kept::Inventory) -> Inventory {
     let versions = found.versions.iter().map(|(root, missing)| (root.to_string(), missing.clone()));
     Inventory { bytes: found.bytes, versions: versions.collect() }
 }
 
 /// Converts copy progress for a report.
-#[must_use]
 pub fn progress(progress: &Progress) -> kinds::Progress {
     kinds::Progress {
         files_done: progress.files_done,

@@ -83,9 +83,6 @@ impl std::fmt::Debug for Downloader {
 
 impl Downloader {
     /// Fills `folder` with the dataset's entries at or below `paths`, or with the whole dataset if `paths` is empty.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn download(&self, folder: &Path, paths: &[RelativePath]) -> Result<Downloaded, Error> {
         let assigned = self.version_other_than(None, ASSIGNMENT_TIMEOUT).await;
         let mut root = assigned.ok_or_else(|| Error::NotAssigned(self.dataset.name.clone()))?;

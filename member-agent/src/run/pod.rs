@@ -55,9 +55,6 @@ impl RunningAgent {
     }
 
     /// Unmounts the dataset from the pod volume.
-    ///
-    /// # Errors
-    /// If unmounting fails.
     pub async fn hide(&self, folder: &Path) -> Result<(), Error> {
         change(folder, |_| Ok(())).await
     }

@@ -87,7 +87,6 @@ impl fmt::Debug for HubLink {
 
 impl HubLink {
     /// Follows the channel that the uplink publishes.
-    #[must_use]
     pub fn new(
         channel: watch::Receiver<Option<Channel>>,
         is_refused: impl Fn() -> bool + Send + Sync + 'static,
@@ -191,9 +190,6 @@ fn name(hash: &BlockHash) -> Bytes {
 }
 
 /// Uploads the blocks that hold the rows of a file report, if the report has rows.
-///
-/// # Errors
-/// As [`push`].
 pub async fn push_report(link: &HubLink, blocks: &BlockStore, report: &Summary) -> Result<(), Error> {
     let Ok(root) = report.rows_root.parse() else { return Ok(()) };
     push(link, blocks, root, "").await
@@ -247,9 +243,6 @@ pub async fn pull(link: &HubLink, blocks: &BlockStore, root: Root) -> Result<(),
 }
 
 /// Like [`pull`], for several versions. A block that they share is checked only once.
-///
-/// # Errors
-/// As [`pull`].
 pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let mut wanted: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     let mut seen: HashSet<BlockHash> = wanted.iter().copied().collect();
@@ -306,9 +299,6 @@ async fn download(
 
 /// Like [`pull_all`], for work on a few changed paths. Each version is checked only the first time. The store then
 /// holds it, which protects it from garbage collection.
-///
-/// # Errors
-/// As [`pull`].
 pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let new: Vec<Root> = roots.iter().copied().filter(|root| !blocks.holds(*root)).collect();
     pull_all(link, blocks, &new).await?;
@@ -318,9 +308,6 @@ pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> R
 
 /// Like [`pull_all`], for a full pass or scan. A version that the store already holds is only checked, because pulling
 /// it would keep its blocks for days after the next version has replaced it.
-///
-/// # Errors
-/// As [`pull`].
 pub async fn pull_unless_intact(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
     let (store, roots) = (blocks.clone(), roots.to_vec());
     let others = fluvial_runtime::spawn_blocking(move || store.renew_holds(roots)).await;
@@ -346,17 +333,11 @@ impl BlockFetcher for Fetcher {
 }
 
 /// Returns a block from the local store, or fetches it from the hub and stores it.
-///
-/// # Errors
-/// As [`pull`].
 pub async fn fetch(link: &HubLink, blocks: &BlockStore, hash: BlockHash) -> Result<Bytes, Error> {
     Ok(fetch_with(link, blocks, hash, Vec::new()).await?.0)
 }
 
 /// Like [`fetch`], and also returns up to a megabyte of the blocks `more`, for a node that pulls through this agent.
-///
-/// # Errors
-/// As [`pull`].
 pub async fn fetch_with(
     link: &HubLink,
     blocks: &BlockStore,

@@ -73,7 +73,6 @@ pub struct AgentFile {
 
 impl AgentFile {
     /// The identity that the agent's certificate is issued to.
-    #[must_use]
     pub fn identity(&self) -> Identity {
         let cluster = self.cluster.clone();
         match self {
@@ -91,9 +90,6 @@ pub struct DataDir(PathBuf);
 
 impl DataDir {
     /// Opens the directory, creating it if needed.
-    ///
-    /// # Errors
-    /// [`Error::Directory`].
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, Error> {
         let dir = dir.into();
         files::create_private_dir(&dir)
@@ -102,7 +98,6 @@ impl DataDir {
     }
 
     /// The directory.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -116,9 +111,6 @@ impl DataDir {
     }
 
     /// Reads `agent.json`, or returns `None` if the agent has not joined.
-    ///
-    /// # Errors
-    /// If the file exists but is unreadable.
     pub fn agent(&self) -> Result<Option<AgentFile>, Error> {
         let file = self.file("agent.json");
         if !file.exists() {
@@ -140,9 +132,6 @@ impl DataDir {
     }
 
     /// Writes `agent.json`.
-    ///
-    /// # Errors
-    /// [`Error::File`].
     pub fn set_agent(&self, agent: &AgentFile) -> Result<(), Error> {
         let file = self.file("agent.json");
         let text = json::encode(agent).map_err(|source| Error::Json { file: file.display().to_string(), source })?;
@@ -151,9 +140,6 @@ impl DataDir {
 
     /// Leaves a marker that tells the agent's next start about a join. The join cannot update the ledger itself,
     /// because a running agent may have locked it.
-    ///
-    /// # Errors
-    /// [`Error::File`].
     pub fn note_join(&self) -> Result<(), Error> {
         files::write_public(&self.file(JOINED), "").map_err(Error::File)
     }
@@ -173,9 +159,6 @@ impl DataDir {
     }
 
     /// The agent's key; generated and saved if there is none.
-    ///
-    /// # Errors
-    /// When it cannot be read, generated or written.
     pub fn key(&self) -> Result<KeyPair, Error> {
         let file = self.file("key.pem");
         if file.exists() {

@@ -88,9 +88,6 @@ impl Ledger {
     }
 
     /// As [`Self::open`], with a choice of where secret values are kept.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn open_with(dir: &Path, secrets: &SecretStorage) -> Result<Self, Error> {
         let private = |name: &str, op: &'static str| {
             let file = dir.join(name);
@@ -147,13 +144,11 @@ impl Ledger {
     }
 
     /// Notifies whenever an assignment changes.
-    #[must_use]
     pub fn changes(&self) -> watch::Receiver<()> {
         self.inner.changes.subscribe()
     }
 
     /// Notifies whenever there is a report to send.
-    #[must_use]
     pub fn report_changes(&self) -> watch::Receiver<()> {
         self.inner.report_changes.subscribe()
     }
@@ -199,21 +194,16 @@ impl Ledger {
     }
 
     /// The agent's position in the hub's assignment stream.
-    #[must_use]
     pub fn position(&self) -> Position {
         self.state().position
     }
 
     /// The highest hub epoch seen so far, or 0.
-    #[must_use]
     pub fn newest_epoch(&self) -> u64 {
         self.state().newest_epoch
     }
 
     /// Records a hub epoch and returns the highest seen.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn record_epoch(&self, epoch: u64) -> Result<u64, Error> {
         self.write("note epoch", |held| {
             let newer = (epoch > held.newest_epoch).then_some(Change::NewestEpoch(epoch));
@@ -223,18 +213,12 @@ impl Ledger {
 
     /// Forgets the hubs' epoch and the agent's position in it. This is needed after a join, because another fleet
     /// counts both from zero.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn forget_epoch(&self) -> Result<(), Error> {
         self.write("forget epoch", |_| ((), [Change::NewestEpoch(0), Change::Position(Position::default())]))
     }
 
     /// Stores an assignment if its generation is acceptable. `same_history` is false during a full sync with a
     /// different epoch, where a lower generation is not stale.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn assign(&self, incoming: &Assignment, same_history: bool) -> Result<Acceptance, Error> {
         self.write("assign", |held| {
             let known = held.get(&incoming.id).map(|entry| &*entry.assignment);
@@ -258,9 +242,6 @@ impl Ledger {
     }
 
     /// Marks an assignment as unassigned, unless a later generation is stored.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn unassign(&self, id: &str, generation: u64) -> Result<(), Error> {
         self.write("withdraw", |held| {
             let known = held.get(id).map(|entry| &*entry.assignment);
@@ -272,9 +253,6 @@ impl Ledger {
     }
 
     /// Advances to `position`. Passing `mentioned` completes a full sync and unassigns everything not in it.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn synced(&self, position: Position, mentioned: Option<&HashSet<String>>) -> Result<(), Error> {
         self.write("note position", |held| {
             let held_now = held.all().map(|entry| &*entry.assignment);
@@ -288,19 +266,16 @@ impl Ledger {
 
     /// Returns the changes after the cursor `sequence` (0 for all). Unassigned entries are included until they are
     /// removed.
-    #[must_use]
     pub fn changed_since(&self, sequence: u64) -> Changed {
         self.state().changed_since(sequence)
     }
 
     /// Returns an assignment with its latest report.
-    #[must_use]
     pub fn entry(&self, id: &str) -> Option<Entry> {
         self.state().get(id).cloned()
     }
 
     /// One assignment.
-    #[must_use]
     pub fn assignment(&self, id: &str) -> Option<Assignment> {
         self.state().get(id).map(|entry| Assignment::clone(&entry.assignment))
     }
@@ -314,7 +289,6 @@ impl Ledger {
     }
 
     /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.
-    #[must_use]
     pub fn cached_dataset(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
         let (held, caches) = (self.state(), caches_of(namespace, name));
         let found =
@@ -323,22 +297,17 @@ impl Ledger {
     }
 
     /// Whether the mount with this id is assigned.
-    #[must_use]
     pub fn has_mount(&self, id: &str) -> bool {
         let is_it = |entry: &Entry| matches!(&entry.assignment.work, Work::Mount(work) if work.mount == id);
         self.with_prefix("mount/").iter().any(is_it)
     }
 
     /// Returns the active assignments with this id prefix, with their latest reports.
-    #[must_use]
     pub fn with_prefix(&self, with: &str) -> Vec<Entry> {
         self.state().with_prefix(with).filter(|entry| !entry.assignment.unassigned).cloned().collect()
     }
 
     /// Removes an unassigned entry after cleanup, unless it has been reassigned.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn forget(&self, id: &str, generation: u64) -> Result<(), Error> {
         self.write("forget", |held| {
             let known = held.get(id).map(|entry| &entry.assignment);
@@ -348,9 +317,6 @@ impl Ledger {
     }
 
     /// Sets an assignment's latest report, if it is still at this generation.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn report(&self, id: &str, generation: u64, report: &Report) -> Result<(), Error> {
         // Seed the sequence from the clock, so that it keeps increasing even if the ledger was lost.
         let now = u64::try_from(Timestamp::now().as_microsecond()).unwrap_or_default();
@@ -369,14 +335,12 @@ impl Ledger {
     }
 
     /// The last report of an assignment, whatever its generation.
-    #[must_use]
     pub fn last_report(&self, id: &str) -> Option<StoredReport> {
         self.state().get(id).and_then(|entry| entry.last_report.as_deref().cloned())
     }
 
     /// Returns up to `limit` reports that the hub has not stored. The assignments in `busy` are skipped, and the
     /// namespaces with the fewest busy assignments come first.
-    #[must_use]
     pub fn unsent(&self, limit: usize, busy: &HashSet<String>) -> Vec<Unsent> {
         let held = self.state();
         let free = held.unsent_in_turns(limit, busy);
@@ -391,15 +355,11 @@ impl Ledger {
     }
 
     /// Whether the hub has yet to store an assignment's last report.
-    #[must_use]
     pub fn is_unsent(&self, id: &str) -> bool {
         self.state().unsent().any(|entry| entry.assignment.id == id)
     }
 
     /// Records that the hub stored a report. A newer report stays pending.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn stored(&self, id: &str, generation: u64, sequence: u64) -> Result<(), Error> {
         self.write("note stored report", |held| {
             let reported = held.get(id).and_then(|entry| entry.last_report.as_deref());
@@ -410,9 +370,6 @@ impl Ledger {
     }
 
     /// Marks all reports as unsent, for a hub that may have lost them.
-    ///
-    /// # Errors
-    /// If the database write fails.
     pub fn resend_reports(&self) -> Result<(), Error> {
         self.write("repeat reports", |_| ((), Some(Change::Resend)))
     }

@@ -33,9 +33,6 @@ pub enum Error {
 }
 
 /// Resolves an endpoint for writing.
-///
-/// # Errors
-/// As [`location_for`].
 pub fn location(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) -> Result<Location, Error> {
     location_for(Access::Write, endpoint, secrets, context)
 }
@@ -100,9 +97,6 @@ pub fn mount(endpoint: &Endpoint, secrets: &Secrets, context: &TransferContext) 
 }
 
 /// Resolves all sources of a dataset.
-///
-/// # Errors
-/// As [`mount`].
 pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets, context: &TransferContext) -> Result<Vec<SourceMount>, Error> {
     let mut mounts =
         endpoints.iter().map(|endpoint| mount(endpoint, secrets, context)).collect::<Result<Vec<_>, _>>()?;
@@ -114,9 +108,6 @@ pub fn mounts(endpoints: &[Endpoint], secrets: &Secrets, context: &TransferConte
 }
 
 /// Resolves a mount's write targets with their credentials, marking those in `read_only_paths` read-only.
-///
-/// # Errors
-/// As [`location`].
 pub fn write_targets(
     endpoints: &[Endpoint],
     read_only_paths: &[String],
@@ -149,9 +140,6 @@ pub fn write_targets(
 }
 
 /// Parses a dataset path, ignoring leading and trailing slashes.
-///
-/// # Errors
-/// If the path is invalid.
 pub fn path(text: &str) -> Result<RelativePath, PathError> {
     let text = text.trim_matches('/');
     if text.is_empty() { Ok(RelativePath::root()) } else { RelativePath::parse(text) }

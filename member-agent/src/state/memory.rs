@@ -25,7 +25,6 @@ impl MemoryLimit {
     pub const MIN: u64 = 192 * MIB;
 
     /// Returns `None` if `bytes` is below [`MemoryLimit::MIN`].
-    #[must_use]
     pub fn new(bytes: u64) -> Option<Self> {
         (bytes >= Self::MIN).then_some(Self(bytes))
     }

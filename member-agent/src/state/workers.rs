@@ -45,7 +45,6 @@ pub struct Workers {
 
 impl Workers {
     /// Creates the mapping over a watched node list.
-    #[must_use]
     pub fn new(own: &str, nodes: watch::Receiver<Vec<Node>>) -> Self {
         Self {
             own: own.to_owned(),
@@ -67,7 +66,6 @@ impl Workers {
     }
 
     /// Watches the number of nodes that have mounted each dataset.
-    #[must_use]
     pub fn mounts(&self) -> watch::Receiver<HashMap<String, usize>> {
         self.mounts.subscribe()
     }
@@ -83,13 +81,11 @@ impl Workers {
     }
 
     /// Whether a node has the folders that a dataset's cache reads, if it reads any.
-    #[must_use]
     pub fn has_folders(&self, node: &Node, uid: &str) -> bool {
         self.folders.borrow().get(uid).is_none_or(|rules| !rules.iter().any(|rule| node.unmet.contains(rule)))
     }
 
     /// Whether this node is known to fail one of these rules.
-    #[must_use]
     pub fn fails_any(&self, rules: &[String]) -> bool {
         self.nodes
             .borrow()
@@ -133,13 +129,11 @@ impl Workers {
     }
 
     /// Whether this node is known to have been deleted from Kubernetes.
-    #[must_use]
     pub fn is_deleted(&self, node: &str) -> bool {
         self.unmet.borrow().as_ref().is_some_and(|known| !known.is_empty() && !known.contains_key(node))
     }
 
     /// Notifies when the node list needs republishing.
-    #[must_use]
     pub fn subscribe_unmet(&self) -> watch::Receiver<Option<Arc<Unmet>>> {
         self.unmet.subscribe()
     }
@@ -161,13 +155,11 @@ impl Workers {
     }
 
     /// The dataset's workers among the connected nodes.
-    #[must_use]
     pub fn of(&self, uid: &str) -> Vec<Node> {
         peer_cache::workers(&self.nodes.borrow(), uid, &self.requirements_of(uid)).into_iter().cloned().collect()
     }
 
     /// The connected nodes that meet the requirements, in the dataset's order of preference.
-    #[must_use]
     pub fn ranked(&self, uid: &str, requirements: WorkerRequirements) -> Vec<Node> {
         let all = WorkerRequirements { replicas: Some(usize::MAX), ..requirements };
         peer_cache::workers(&self.nodes.borrow(), uid, &all).into_iter().cloned().collect()
@@ -182,14 +174,12 @@ impl Workers {
     }
 
     /// The first worker of a dataset's external engine, if it is connected.
-    #[must_use]
     pub fn master(&self, uid: &str) -> Option<Node> {
         let name = self.masters.borrow().get(uid)?.clone();
         self.other(|node| node.name == name)
     }
 
     /// The number of workers for a dataset.
-    #[must_use]
     pub fn count(&self, uid: &str) -> usize {
         let requirements = self.requirements_of(uid);
         let max = requirements.replicas.unwrap_or(usize::MAX);
@@ -197,7 +187,6 @@ impl Workers {
     }
 
     /// The capacity of each worker of a dataset, out of the `usage` of all nodes.
-    #[must_use]
     pub fn capacities(&self, uid: &str, usage: &[NodeUsage]) -> BTreeMap<String, u64> {
         let workers: BTreeSet<String> = self.of(uid).into_iter().map(|worker| worker.name).collect();
         let own = usage.iter().filter(|node| workers.contains(&node.node));
@@ -205,7 +194,6 @@ impl Workers {
     }
 
     /// Whether this node is a worker for the dataset.
-    #[must_use]
     pub fn is_local_worker(&self, uid: &str) -> bool {
         let (nodes, requirements) = (self.nodes.borrow(), self.requirements_of(uid));
         let is_own = |node: &Node| node.name == self.own;
@@ -235,13 +223,11 @@ impl Workers {
     }
 
     /// Whether there are peers to read from.
-    #[must_use]
     pub fn has_others(&self) -> bool {
         self.nodes.borrow().iter().any(|node| self.is_other(node))
     }
 
     /// The first peer that satisfies `good`.
-    #[must_use]
     pub fn other(&self, good: impl Fn(&Node) -> bool) -> Option<Node> {
         self.nodes.borrow().iter().find(|node| self.is_other(node) && good(node)).cloned()
     }
@@ -251,19 +237,16 @@ impl Workers {
     }
 
     /// Whether the node list contains this name.
-    #[must_use]
     pub fn has_node(&self, name: &str) -> bool {
         self.nodes.borrow().iter().any(|node| node.name == name)
     }
 
     /// The pod that exports the PVC directory `NAMESPACE/CLAIM/DIR`.
-    #[must_use]
     pub fn exporter_of(&self, folder: &str) -> Option<Node> {
         self.nodes.borrow().iter().find(|node| node.claims.contains(folder)).cloned()
     }
 
     /// Watches the list of nodes.
-    #[must_use]
     pub fn changed(&self) -> watch::Receiver<Vec<Node>> {
         self.nodes.clone()
     }

@@ -10,13 +10,11 @@ const SHORTEST: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
 /// Exponential backoff with full jitter after `failures` consecutive failures, never below the minimum.
-#[must_use]
 pub fn after(failures: u32, chance: f64) -> Duration {
     Backoff::new(SHORTEST, MAX_BACKOFF).delay_after(failures).mul_f64(chance.clamp(0.0, 1.0)).max(SHORTEST)
 }
 
 /// Applies ±25% jitter.
-#[must_use]
 pub fn spread(pause: Duration, chance: f64) -> Duration {
     pause.mul_f64(0.75 + 0.5 * chance.clamp(0.0, 1.0))
 }

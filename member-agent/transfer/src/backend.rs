@@ -298,14 +298,12 @@ async fn read_if_listed(
 
 impl dyn Reader {
     /// This backend as a `T`, if [`Reader::as_any`] exposes one.
-    #[must_use]
     fn downcast_ref<T: Reader>(&self) -> Option<&T> {
         self.as_any()?.downcast_ref::<T>()
     }
 
     /// The detail that a listing has without a request for each file. With [`Detail::Tags`],
     /// [`Reader::read_listed`] returns the remaining metadata together with the data.
-    #[must_use]
     pub fn source_detail(&self) -> Detail {
         if self.capabilities().has_directories() { Detail::Full } else { Detail::Tags }
     }
@@ -321,13 +319,11 @@ impl dyn Reader {
     }
 
     /// Whether files have [`Attributes`] here.
-    #[must_use]
     pub fn keeps_attributes(&self) -> bool {
         !self.capabilities().has_directories()
     }
 
     /// Whether two paths of this backend that both have this tag have equal bytes.
-    #[must_use]
     pub fn tag_identifies_contents(&self, tag: &Tag) -> bool {
         match self.capabilities().content_tags {
             ContentTags::None => false,
@@ -339,13 +335,11 @@ impl dyn Reader {
 
 impl dyn StorageBackend {
     /// The detail needed for verification: only version tokens, if they identify everything written.
-    #[must_use]
     pub fn verify_detail(&self) -> Detail {
         <dyn Reader>::source_detail(self)
     }
 
     /// Whether files have [`Attributes`] here.
-    #[must_use]
     pub fn keeps_attributes(&self) -> bool {
         <dyn Reader>::keeps_attributes(self)
     }

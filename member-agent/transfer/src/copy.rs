@@ -75,9 +75,6 @@ pub fn copy(job: CopyJob, ctx: CopyContext) -> BoxFuture<'static, Result<CopyRep
 }
 
 /// [`copy()`] with already opened backends.
-///
-/// # Errors
-/// As [`copy()`].
 pub fn copy_between(
     job: CopyJob,
     ctx: CopyContext,

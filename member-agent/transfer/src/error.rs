@@ -366,7 +366,6 @@ fn is_transient_io(error: &io::Error) -> bool {
 
 impl TransferError {
     /// Whether the same call may succeed later without anybody changing anything.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Damaged { .. } | Self::Changed { .. })
             || matches!(self, Self::SourceChanged { .. })
@@ -376,7 +375,6 @@ impl TransferError {
     }
 
     /// Whether the store asks for fewer requests.
-    #[must_use]
     pub fn is_throttled(&self) -> bool {
         matches!(self, Self::Server { status, code, .. } if *status == 429 || code == "SlowDown")
     }
@@ -388,7 +386,6 @@ impl TransferError {
     }
 
     /// Maps an I/O error to the matching variant.
-    #[must_use]
     pub fn io(op: &'static str, backend: &str, path: &str, source: io::Error) -> Self {
         let (backend, path) = (backend.to_owned(), path.to_owned());
         match source.kind() {

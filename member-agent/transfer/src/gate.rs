@@ -43,7 +43,6 @@ pub struct Permit {
 
 impl Gate {
     /// The gate of a place that has no nearby places and no claim.
-    #[must_use]
     pub const fn new(target: Location) -> Self {
         Self { target, nearby_places: Vec::new(), advice: String::new(), records: None }
     }
@@ -108,9 +107,6 @@ impl Gate {
 
     /// Compares the stored claim with the token from the hub, and stores the token's claim if it is newer. No file of
     /// the copy changes.
-    ///
-    /// # Errors
-    /// If the store fails.
     pub async fn compare(&self) -> Result<Comparison, TransferError> {
         match &self.records {
             Some(records) => Box::pin(records.compare(&self.target)).await,
@@ -120,9 +116,6 @@ impl Gate {
 
     /// Backs up a job's journal rows in the copy's Storage, provided that the Storage has the copy's claim. No file of
     /// the copy changes.
-    ///
-    /// # Errors
-    /// If the store or the journal fails.
     pub async fn save_journal(&self, job: &str) -> Result<(), TransferError> {
         match &self.records {
             Some(records) => Box::pin(records.save_journal(&self.target, job)).await,
@@ -143,9 +136,6 @@ impl Gate {
     }
 
     /// Writes an entry of the copy's description, unless the claim disagrees. No file of the copy changes.
-    ///
-    /// # Errors
-    /// If the store fails, or a block cannot be fetched.
     pub async fn describe(
         &self,
         update: &Update,
@@ -161,13 +151,11 @@ impl Gate {
 
 impl Permit {
     /// The place that may be changed.
-    #[must_use]
     pub const fn target(&self) -> &Location {
         &self.gate.target
     }
 
     /// Extends the permit to a directory that Fluvial keeps for this copy, such as the area of its kept versions.
-    #[must_use]
     pub fn for_area(&self, uri: &str) -> Self {
         Self { gate: Gate::new(Location { uri: uri.to_owned(), ..self.gate.target.clone() }) }
     }

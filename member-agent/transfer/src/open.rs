@@ -33,9 +33,6 @@ fn has_s3_api(scheme: &str) -> bool {
 
 impl SourceMount {
     /// Opens the backend without contacting it.
-    ///
-    /// # Errors
-    /// As [`Location::open`].
     pub fn open(&self) -> Result<OpenMount, TransferError> {
         let backend: Arc<dyn Reader> = match self.location.split()? {
             (scheme, rest) if has_s3_api(scheme) => Arc::new(Objects::s3(&self.location, rest)?.or_single_object()),
@@ -58,9 +55,6 @@ impl Location {
     }
 
     /// Opens any backend for reading, without contacting it.
-    ///
-    /// # Errors
-    /// As [`Location::open`].
     pub fn open_reader(&self) -> Result<Arc<dyn Reader>, TransferError> {
         self.check()?;
         match self.split()? {
@@ -101,9 +95,6 @@ impl Location {
     }
 
     /// Opens the backend as a copy target, invisible until [`StorageBackend::commit`].
-    ///
-    /// # Errors
-    /// As [`Location::open`].
     pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => {

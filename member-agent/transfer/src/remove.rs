@@ -21,9 +21,6 @@ pub async fn remove_tree(permit: &Permit) -> Result<(), TransferError> {
 }
 
 /// Removes Fluvial's files from the mirror of this job, by a pass from no source. Other people's files stay.
-///
-/// # Errors
-/// As [`copy()`].
 pub async fn remove_mirror(
     job: &str,
     permit: &Permit,

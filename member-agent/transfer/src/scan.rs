@@ -132,9 +132,6 @@ pub fn scan<'a>(
 
 /// Like [`scan()`]. If `stops_after` is given, a sync will list and read the files anyway. The scan then stops after that
 /// many files, and returns only the totals instead of requesting each object's metadata.
-///
-/// # Errors
-/// As [`scan()`].
 pub fn scan_or_list<'a>(
     mounts: &'a [OpenMount],
     blocks: &'a BlockStore,

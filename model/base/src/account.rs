@@ -36,7 +36,6 @@ pub enum Class {
 
 impl Class {
     /// The class of an entry that a report names with this reason.
-    #[must_use]
     pub const fn of(reason: FileReason) -> Self {
         match reason {
             _ if reason.is_failure() => Self::Failed,
@@ -51,13 +50,11 @@ impl Class {
     }
 
     /// Whether the target lacks what the source has at such a path.
-    #[must_use]
     pub const fn is_lacking(self) -> bool {
         matches!(self, Self::LeftOut | Self::Failed)
     }
 
     /// The name of the class in SQL.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Equal => "equal",
@@ -153,7 +150,6 @@ impl Account {
 
     /// The account of `equal` entries and of a report that has one row for every other entry. This is all that a
     /// comparison knows, and all that the agents of earlier releases send about a pass.
-    #[must_use]
     pub fn of_report(equal: u64, report: &Summary) -> Self {
         let mut account = Self {
             equal,
@@ -180,32 +176,27 @@ impl Account {
     }
 
     /// Whether the classes add up to both listings.
-    #[must_use]
     pub const fn adds_up(&self) -> bool {
         self.source == self.sum_at_source() && self.target == self.sum_at_target()
     }
 
     /// The entries of the source that are not known to be at the target.
-    #[must_use]
     pub const fn lacking(&self) -> u64 {
         self.left_out + self.failed
     }
 
     /// The entries in which the two ends differ. There are none if the ends are equal.
-    #[must_use]
     pub const fn differences(&self) -> u64 {
         let only_at_target = self.retained + self.foreign + self.excluded + self.extra_directories;
         self.lacking() + self.lost_attributes + only_at_target
     }
 
     /// Whether the account shows that the two ends are equal.
-    #[must_use]
     pub const fn is_equal(&self) -> bool {
         self.differences() == 0 && self.adds_up()
     }
 
     /// A verdict such as "is up to date", followed by a reservation if the ends differ or the account does not add up.
-    #[must_use]
     pub fn qualify(&self, verdict: &str) -> String {
         let unexplained = self.source.abs_diff(self.sum_at_source()) + self.target.abs_diff(self.sum_at_target());
         let entries = |number| count(number, "entry", "entries");
@@ -221,7 +212,6 @@ impl Account {
 impl Changes {
     /// Lists how many files each thing has happened to, such as `2 added, 1 removed, 40 unchanged`. A locked file also
     /// appears in one of the other counts; no other file is counted twice.
-    #[must_use]
     pub fn counts(&self) -> String {
         let counts = [
             (self.added, "added"),

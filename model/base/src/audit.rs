@@ -88,13 +88,11 @@ impl EntryBuffer {
     }
 
     /// The numbers of buffered entries: authenticated and unauthenticated.
-    #[must_use]
     pub fn len(&self) -> (usize, usize) {
         (self.known.len(), self.unauthenticated.len())
     }
 
     /// Whether the buffer is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == (0, 0)
     }

@@ -25,19 +25,16 @@ pub(crate) use self::table::{AWS_SERVER, AZURE_DOMAIN, GOOGLE_SERVER};
 const FOREIGN_SECRET: &str = "server_side_encryption_customer_key";
 
 /// The backend of a scheme or of an alias; `None` for another engine's scheme.
-#[must_use]
 pub fn find(scheme: &str) -> Option<&'static Backend> {
     ALL.iter().find(|backend| backend.scheme == scheme || backend.aliases.contains(&scheme))
 }
 
 /// The object store that a scheme names; `None` for other backends and unknown schemes.
-#[must_use]
 pub fn store(scheme: &str) -> Option<Store> {
     find(scheme)?.store
 }
 
 /// The backend that a URI names, whether or not the rest of it is valid.
-#[must_use]
 pub fn of_uri(uri: &str) -> Option<&'static Backend> {
     find(uri.split_once("://")?.0)
 }
@@ -53,7 +50,6 @@ pub fn forms(which: impl Fn(&Backend) -> bool) -> String {
 }
 
 /// The highest secrecy that any backend gives to an option of this name. Case is ignored.
-#[must_use]
 pub fn secrecy(key: &str) -> Secrecy {
     if key.eq_ignore_ascii_case(FOREIGN_SECRET) {
         return Secrecy::Everywhere;
@@ -64,7 +60,6 @@ pub fn secrecy(key: &str) -> Secrecy {
 
 /// Where the query or fragment begins in `rest`, which is what follows `://`. In the keys of an object store, `#` is an
 /// ordinary character.
-#[must_use]
 pub fn query_start(backend: Option<&Backend>, rest: &str) -> Option<usize> {
     let has_keys = backend.is_some_and(|backend| backend.store.is_some());
     // If a colon precedes the first slash, that slash may be part of a password, and need not begin the keys.

@@ -11,7 +11,6 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, next: first }
     }
@@ -24,7 +23,6 @@ impl Backoff {
     }
 
     /// The delay after `earlier` previous delays, for a caller that counts the attempts itself.
-    #[must_use]
     pub fn delay_after(&self, earlier: u32) -> Duration {
         self.first.saturating_mul(2u32.saturating_pow(earlier)).min(self.longest)
     }

@@ -14,13 +14,11 @@ pub const RANGE_BYTES: u64 = 64 << 20;
 
 /// The end of the range that contains `offset`. A request to the range's owner must not go past this end. Otherwise two
 /// nodes that each fetch part of the other's range would wait for each other.
-#[must_use]
 pub const fn range_end(offset: u64) -> u64 {
     (offset / RANGE_BYTES + 1).saturating_mul(RANGE_BYTES)
 }
 
 /// The id prefix of cache assignments for a dataset name, whatever the dataset's uid.
-#[must_use]
 pub fn caches_of(namespace: &str, dataset: &str) -> String {
     format!("cache/{namespace}/{dataset}/")
 }
@@ -35,7 +33,6 @@ pub struct DatasetKey {
 
 impl DatasetKey {
     /// The id of the dataset's cache assignment.
-    #[must_use]
     pub fn cache_id(&self) -> String {
         caches_of(&self.namespace, &self.name) + &self.uid
     }
@@ -79,14 +76,12 @@ pub enum CachePhase {
 
 impl CachePhase {
     /// Parses the phase of a CacheLocation. `None` for `Pending`, which means that no agent has reported yet.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Failed, Self::Partial, Self::Filling, Self::OnDemand, Self::Ready]
             .into_iter()
             .find(|phase| phase.as_str() == text)
     }
 
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Failed => "Failed",
@@ -186,7 +181,6 @@ impl CacheVerification {
     }
 
     /// The sum of two nodes' results. `None` if they answer different requests.
-    #[must_use]
     pub fn plus(mut self, other: &Self) -> Option<Self> {
         self.files += other.files;
         self.bytes += other.bytes;
@@ -201,7 +195,6 @@ impl CacheVerification {
 pub type ClaimStates = BTreeMap<String, Option<Problem>>;
 
 /// The key in [`ClaimStates`] that also says which version a reference stood for when its claim was checked.
-#[must_use]
 pub fn numbered_claim(reference: &str, number: u64) -> String {
     format!("{reference}@{number}")
 }
@@ -226,7 +219,6 @@ pub struct ClaimedVersions {
 }
 
 impl ClaimedVersions {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.current && self.pinned.is_empty()
     }
@@ -246,13 +238,11 @@ pub struct VolumeWriters {
 
 impl CacheReport {
     /// The part of the report that describes the version with this root.
-    #[must_use]
     pub fn of_root(&self, root: &str) -> Option<&Self> {
         std::iter::once(self).chain(&self.versions).find(|held| held.root == root)
     }
 
     /// Whether the report is known to be about a different set of paths than the set with this digest.
-    #[must_use]
     pub fn describes_other_paths(&self, digest: &str) -> bool {
         !self.paths_digest.is_empty() && !digest.is_empty() && self.paths_digest != digest
     }

@@ -3,7 +3,6 @@
 use std::error::Error;
 
 /// The message of an error and of each of its causes, the outermost first.
-#[must_use]
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

@@ -18,7 +18,6 @@ const OVERWRITE_ADVICE: &str = "; to overwrite it";
 const MAX_SOURCES: usize = 256;
 
 /// Rewrites a message of [`Token::describe`] for a copy that is not a mirror, and so cannot be synced to.
-#[must_use]
 pub fn advise_verification(message: &str) -> String {
     match message.rsplit_once(OVERWRITE_ADVICE) {
         Some((fact, _)) => format!("{fact}; to make it this hub's, run `fluvial verify --take-over`"),
@@ -80,7 +79,6 @@ pub struct Claim {
 
 impl Claim {
     /// Whether the copy is plain: nothing depends on it except later syncs from its source. See [`Self::source`].
-    #[must_use]
     pub const fn is_plain(&self) -> bool {
         !self.source.is_empty()
     }
@@ -137,12 +135,10 @@ pub enum Conflict {
 
 impl Token {
     /// Whether the work writes a new claim.
-    #[must_use]
     pub const fn writes(&self) -> bool {
         self.claim.counter > self.known
     }
 
-    #[must_use]
     pub fn is_own(&self, found: &Claim) -> bool {
         (&found.fleet.id, &found.copy) == (&self.claim.fleet.id, &self.claim.copy)
     }
@@ -154,28 +150,24 @@ impl Token {
     }
 
     /// Whether a stored claim shows that this work's source has been synced to the directory before.
-    #[must_use]
     pub fn has_source_in(&self, found: &Claim) -> bool {
         found.sources().any(|source| *source == self.claim.source)
     }
 
     /// Whether this work's copy takes over the files of all sources that the stored claim lists, instead of sharing the
     /// directory with them.
-    #[must_use]
     pub fn replaces(&self, found: &Claim) -> bool {
         let is_newcomer = !self.is_own(found) && !self.has_source_in(found);
         self.take_over || (is_newcomer && self.location.is_some_and(|rights| rights.continues(found)))
     }
 
     /// The value of [`Claim::shared_with`] when this work writes its claim over a stored one.
-    #[must_use]
     pub fn other_sources(&self, found: &Claim) -> Vec<String> {
         let is_own = |source: &String| *source == self.claim.source || (self.is_own(found) && *source == found.source);
         if self.replaces(found) { Vec::new() } else { found.sources().filter(|it| !is_own(it)).cloned().collect() }
     }
 
     /// Whether two plain copies lie one inside the other. That does no harm, since each removes only its own files.
-    #[must_use]
     pub fn may_nest_with(&self, found: &Claim) -> bool {
         self.claim.is_plain() && found.is_plain() && found.path != self.claim.path
     }
@@ -190,7 +182,6 @@ impl Token {
 
     /// Why the work must not change the copy, given a stored claim at, above or below the copy's path. `None` if it
     /// may.
-    #[must_use]
     pub fn conflict(&self, found: &Claim) -> Option<Conflict> {
         let own = &self.claim;
         if self.take_over {
@@ -209,14 +200,12 @@ impl Token {
     }
 
     /// Whether, despite a conflict, the copy still has the files and versions that the hub knows.
-    #[must_use]
     pub fn has_known_files(&self, found: &Claim) -> bool {
         let keeps = |known: &TaggedVersion| found.tags.iter().any(|it| it.root == known.root);
         self.is_own(found) && found.changed_at <= self.known && !found.is_source && self.claim.tags.iter().all(keeps)
     }
 
     /// A message that says who owns the location, and what the user can do.
-    #[must_use]
     pub fn describe(&self, conflict: Conflict, found: &Claim, place: &str) -> String {
         let is_location = self.location.is_some() || self.claim.is_plain();
         let elsewhere = if is_location { "choose another target" } else { "use another --path" };

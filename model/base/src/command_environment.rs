@@ -16,13 +16,11 @@ const AZURE: &[&str] = &["AZURE_", "IDENTITY_ENDPOINT", "IDENTITY_HEADER"];
 const GOOGLE: &[&str] = &["GOOGLE_", "CLOUDSDK_", "GCE_METADATA_", "NO_GCE_CHECK", "STORAGE_EMULATOR_HOST"];
 const ALIBABA: &[&str] = &["ALIBABA_CLOUD_", "OSS_"];
 
-#[must_use]
 pub fn digest(variables: &str) -> String {
     blake3::hash(variables.as_bytes()).to_string()
 }
 
 /// Whether the tools of the cloud with this API read the variable.
-#[must_use]
 pub fn belongs_to(api: Api, name: &str) -> bool {
     let prefixes = match api {
         Api::S3 { .. } => AWS,
@@ -34,7 +32,6 @@ pub fn belongs_to(api: Api, name: &str) -> bool {
 }
 
 /// Whether the tools of any cloud read the variable.
-#[must_use]
 pub fn belongs_to_a_cloud(name: &str) -> bool {
     [AWS, AZURE, GOOGLE, ALIBABA].into_iter().flatten().any(|prefix| name.starts_with(prefix))
 }

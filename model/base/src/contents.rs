@@ -70,7 +70,6 @@ pub struct Column {
 }
 
 impl Column {
-    #[must_use]
     pub fn new(name: impl Into<String>, data_type: impl Into<String>) -> Self {
         Self { name: name.into(), data_type: data_type.into(), partition: None }
     }

@@ -47,20 +47,17 @@ pub struct Summary {
 }
 
 impl Summary {
-    #[must_use]
     pub fn count(&self, reason: FileReason) -> u64 {
         self.reasons.get(&format!("{reason:?}")).copied().unwrap_or(0)
     }
 
     /// Returns the summary, or `None` if the report has no rows.
-    #[must_use]
     pub fn non_empty(self) -> Option<Self> {
         (!self.reasons.is_empty()).then_some(self)
     }
 
     /// The summary of the `Unsupported` rows alone, which are about the source and not about any copy. Its blocks are
     /// those of the whole report. `None` if there are no such rows.
-    #[must_use]
     pub fn unsupported(&self) -> Option<Self> {
         let count = self.count(FileReason::Unsupported);
         let reasons = [(format!("{:?}", FileReason::Unsupported), count)].into();
@@ -70,7 +67,6 @@ impl Summary {
     }
 
     /// The number of rows about differences that are not among the first `shown` causes.
-    #[must_use]
     pub fn others(&self, shown: usize) -> u64 {
         let rows_beyond = |(name, rows): (&String, &u64)| {
             FileReason::named(name).filter(|reason| reason.is_difference())?;
@@ -82,7 +78,6 @@ impl Summary {
 
     /// A remark for an operation's message, starting with a separator. It names a file only if one has failed, and is
     /// empty if there is nothing to say.
-    #[must_use]
     pub fn remark(&self) -> String {
         if self.failed > 0 {
             return format!("; {}", self.line());
@@ -100,7 +95,6 @@ impl Summary {
     }
 
     /// One line for a status, with the counts and one example; empty if nothing failed or was left out.
-    #[must_use]
     pub fn line(&self) -> String {
         let named = |count: u64, what: &str| match self.examples.first() {
             Some(example) if count == 1 => format!("1 {what}: {example}"),

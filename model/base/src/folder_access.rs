@@ -20,13 +20,11 @@ pub enum FolderAccess {
 
 impl FolderAccess {
     /// Whether access is unrestricted, which is the default.
-    #[must_use]
     pub const fn is_unrestricted(&self) -> bool {
         matches!(self, Self::Unrestricted)
     }
 
     /// The folders to which access is limited; `None` if it is not limited to a list.
-    #[must_use]
     pub fn granted(&self) -> Option<&[String]> {
         if let Self::Granted(folders) = self { Some(folders) } else { None }
     }

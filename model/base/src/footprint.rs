@@ -26,14 +26,12 @@ impl Footprint {
     pub const UNLIMITED: Self = Self { text: usize::MAX, memory: usize::MAX };
 
     /// The footprint of a JSON text up to its first error, where a parser would stop too.
-    #[must_use]
     pub fn of_json(bytes: &[u8]) -> Self {
         let mut footprint = Self::default();
         let _ = footprint.measure(&mut serde_json::Deserializer::from_slice(bytes), Self::UNLIMITED);
         footprint
     }
 
-    #[must_use]
     pub fn of_value(value: &Value) -> Self {
         Self::deserialize(value).unwrap_or_default()
     }
@@ -46,7 +44,6 @@ impl Footprint {
         document.deserialize_any(Counter { sum: self, limit, is_key: false })
     }
 
-    #[must_use]
     pub const fn exceeds(self, limit: Self) -> bool {
         self.text > limit.text || self.memory > limit.memory
     }

@@ -87,19 +87,16 @@ pub struct Room {
 }
 
 impl Room {
-    #[must_use]
     pub const fn is_low(&self) -> bool {
         self.bytes < self.warning_bytes
     }
 
     /// Whether the hub refuses an object of the largest size, which takes 6 MiB with its copies in snapshots.
-    #[must_use]
     pub const fn refuses_writes(&self) -> bool {
         self.bytes < self.margin_bytes.saturating_add(6 << 20)
     }
 
     /// The finding about the hub `subject`, if its room is low.
-    #[must_use]
     pub fn finding(&self, subject: &str) -> Option<Finding> {
         let effect = if self.bytes <= 0 {
             "teams' writes and new manifests are refused".to_owned()
@@ -163,7 +160,6 @@ impl Machine {
     }
 
     /// The problems of this machine, without those of its nodes. `version` is the release of the hub that was asked.
-    #[must_use]
     pub fn findings(&self, subject: &str, version: &str) -> Vec<Finding> {
         let mut findings = Findings { subject, all: Vec::new() };
         findings.all.extend(self.room.and_then(|room| room.finding(subject)));

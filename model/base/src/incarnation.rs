@@ -17,7 +17,6 @@ pub struct Incarnation {
 impl Incarnation {
     /// Whether something that was created under this namespace's name belongs to this incarnation. If its `maker` was
     /// not recorded, its creation time decides.
-    #[must_use]
     pub fn owns(&self, maker: Option<&Self>, made: Timestamp) -> bool {
         maker.map_or(made >= self.created, |maker| maker.uid == self.uid)
     }

@@ -12,7 +12,6 @@ pub const MAX_OBJECT_DEPTH: usize = 120;
 pub const MAX_OPEN: usize = 256;
 
 /// The position at which more than `max` brackets are open. Brackets in quotes and comments count too.
-#[must_use]
 pub fn bracket_beyond(bytes: &[u8], max: usize) -> Option<usize> {
     let mut open = 0_usize;
     bytes.iter().position(|byte| {

@@ -56,35 +56,29 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    #[must_use]
     pub fn new(total: usize) -> Self {
         Self { total, usage: Arc::default() }
     }
 
-    #[must_use]
     pub fn total(&self) -> usize {
         self.total
     }
 
     /// The bytes that are reserved now.
-    #[must_use]
     pub fn used(&self) -> usize {
         self.usage().bytes
     }
 
     /// How many reservations have been refused.
-    #[must_use]
     pub fn refusals(&self) -> u64 {
         self.usage().refusals
     }
 
     /// The most that a user can hold, which requires that nobody else holds anything.
-    #[must_use]
     pub fn largest_share(&self) -> usize {
         self.share(0)
     }
 
-    #[must_use]
     pub fn account(&self, user: &str) -> Account {
         Account { budget: self.clone(), user: user.into(), held: Arc::default() }
     }
@@ -122,25 +116,21 @@ impl Account {
     }
 
     /// A reservation of no bytes, which can grow.
-    #[must_use]
     pub fn empty(&self, purpose: &'static str) -> Reservation {
         Reservation { account: self.clone(), purpose, bytes: 0 }
     }
 
     /// How many more bytes this user could reserve now.
-    #[must_use]
     pub fn available(&self) -> usize {
         let usage = self.budget.usage();
         let own = usage.of(&self.user);
         self.budget.share(usage.bytes - own).saturating_sub(own)
     }
 
-    #[must_use]
     pub fn user(&self) -> &str {
         &self.user
     }
 
-    #[must_use]
     pub fn budget(&self) -> &MemoryBudget {
         &self.budget
     }
@@ -155,7 +145,6 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -186,9 +175,6 @@ impl Reservation {
     }
 
     /// Grows or shrinks to `bytes`.
-    ///
-    /// # Errors
-    /// As [`Self::grow`].
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
         self.shrink_to(bytes);
         self.grow(bytes - self.bytes)

@@ -12,27 +12,23 @@ const SPECIAL_AND_OWNER: u32 = 0o7700;
 
 /// The mode for an entry whose source states no mode. An existing entry keeps its mode, and a new one gets `default`
 /// less the umask.
-#[must_use]
 pub fn unstated(default: u32, existing: Option<u32>, umask: u32) -> u32 {
     existing.unwrap_or(default & !umask)
 }
 
 /// The mode for the existing top directory of a copy, narrowed so that other users can see no more than at the source.
 /// `None` if narrowing would shut out users who may write there; the directory must then stay as it is.
-#[must_use]
 pub fn narrowed_top(existing: u32, source: u32) -> Option<u32> {
     let narrowed = existing & (source | SPECIAL_AND_OWNER | WRITABLE_BY_OTHERS);
     (narrowed == existing || existing & WRITABLE_BY_OTHERS == 0).then_some(narrowed)
 }
 
 /// Parses a umask in octal.
-#[must_use]
 pub fn parse_umask(text: &str) -> Option<u32> {
     u32::from_str_radix(text.trim(), 8).ok().filter(|umask| *umask <= 0o777)
 }
 
 /// The umask in the text of Linux's `/proc/PID/status`.
-#[must_use]
 pub fn umask_in_status(status: &str) -> Option<u32> {
     parse_umask(status.lines().find_map(|line| line.strip_prefix("Umask:"))?)
 }

@@ -6,7 +6,6 @@
 use crate::reason::Reason;
 
 /// The reason of a DatasetMount whose status has only a message.
-#[must_use]
 pub fn mount_reason(message: &str) -> Reason {
     if message.starts_with("NoSuchVersion") {
         Reason::NoSuchVersion
@@ -30,19 +29,16 @@ pub fn untracked_copies(message: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Whether the refusal to remove a copy asks for the verification of another one.
-#[must_use]
 pub fn asks_for_verification(refusal: &str) -> bool {
     refusal.contains("`fluvial verify")
 }
 
 /// The kind and the name of the object that a validation error says is missing.
-#[must_use]
 pub fn missing_object(message: &str) -> Option<(&str, &str)> {
     message.strip_prefix("no ")?.split_once(';')?.0.split_once(" named ")
 }
 
 /// Whether a relay's refusal says that the source has denied access to this file.
-#[must_use]
 pub fn denies_file(message: &str, path: &str) -> bool {
     message.ends_with(&format!("access to {path:?} is denied"))
 }

@@ -10,7 +10,6 @@ pub const CATALOG_DIRECTORY: &str = "_catalog";
 pub const RELOCATED_PREFIX: &str = "moved-";
 
 /// Whether any component of a path or key starts with [`PREFIX`], so that it is one of Fluvial's own files.
-#[must_use]
 pub fn has_prefix(path: &str) -> bool {
     path.split('/').any(|name| name.starts_with(PREFIX))
 }

@@ -45,7 +45,6 @@ pub enum Overlap {
 impl Place {
     /// The place that a URI names. `server` is the [`server`] that the URI's options select or, for a folder, its
     /// machine. `None` if Fluvial never writes to stores of this scheme.
-    #[must_use]
     pub fn new(uri: &str, server: &str) -> Option<Self> {
         let backend = backends::of_uri(uri).filter(|backend| backend.is_writable())?;
         let rest = uri.split_once("://")?.1;
@@ -63,24 +62,20 @@ impl Place {
     }
 
     /// Whether the path of `other` equals this path or is below it. The servers are not compared.
-    #[must_use]
     pub fn contains_path(&self, other: &Self) -> bool {
         (self.kind, &self.bucket) == (other.kind, &other.bucket) && is_within(&other.path, &self.path)
     }
 
     /// Whether `other` is known to be this place or to lie inside it.
-    #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         self.contains_path(other) && self.overlap(other) == Overlap::Yes
     }
 
     /// Whether either path equals or contains the other. The servers are not compared.
-    #[must_use]
     pub fn is_nested_with(&self, other: &Self) -> bool {
         self.contains_path(other) || other.contains_path(self)
     }
 
-    #[must_use]
     pub fn overlap(&self, other: &Self) -> Overlap {
         let is_known = !self.server.is_empty() && !other.server.is_empty();
         let is_same_server = is_known && self.server == other.server;
@@ -98,7 +93,6 @@ impl Place {
 }
 
 /// Whether `path` is `above` or lies below it. Neither ends with a slash.
-#[must_use]
 pub fn is_within(path: &str, above: &str) -> bool {
     path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -109,7 +103,6 @@ fn is_cloud(server: &str) -> bool {
 
 /// The server that a bucket's options select. Empty if the location is not a bucket, or if the server is set in a
 /// Secret, whose value only agents know.
-#[must_use]
 pub fn server(uri: &str, options: &BTreeMap<String, String>, is_secret: impl Fn(&str) -> bool) -> String {
     let bucket = backends::of_uri(uri).filter(|backend| matches!(backend.authority, Authority::Bucket(_)));
     let Some((scheme, store)) = bucket.and_then(|backend| Some((backend.scheme, backend.store?))) else {

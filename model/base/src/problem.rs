@@ -28,13 +28,11 @@ pub struct Problem {
 impl Problem {
     /// Whether the problem is a real fault. Skipped files and waiting for archived objects are reported only for
     /// information.
-    #[must_use]
     pub fn is_fault(&self) -> bool {
         !matches!(self.reason, Reason::Skipping | Reason::Restoring)
     }
 
     /// Whether the agent has refused to write to the target, and so has changed nothing.
-    #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(self.reason, Reason::Overlap | Reason::NotOwner)
     }

@@ -7,13 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 
 /// Whether a request to an identity provider or a collector bypasses the proxy, regardless of `NO_PROXY`. Plain HTTP
 /// does, because a proxy could read it. Loopback addresses do, because a proxy cannot reach them.
-#[must_use]
 pub fn is_bypassed(scheme: &str, host: Option<&str>) -> bool {
     scheme != "https" || is_loopback(&normalized(host.unwrap_or_default()))
 }
 
 /// A proxy's complete URL. An address without a scheme, such as `proxy:3128`, means HTTP.
-#[must_use]
 pub fn with_scheme(proxy: &str) -> String {
     if proxy.contains("://") { proxy.to_owned() } else { format!("http://{proxy}") }
 }
@@ -44,13 +42,11 @@ impl Proxies {
     }
 
     /// The URL of the proxy for a connection to a hub, an agent or an API server. Only `HTTPS_PROXY` applies to these.
-    #[must_use]
     pub fn for_tunnel(&self, host: &str, port: u16) -> Option<&str> {
         self.https.as_deref().filter(|_| !self.is_exempt(host, port))
     }
 
     /// The URL of the proxy for a request to a store or another web service.
-    #[must_use]
     pub fn for_request(&self, scheme: &str, host: &str, port: u16) -> Option<String> {
         let own = if scheme == "https" { &self.https } else { &self.http };
         own.as_ref().or(self.all.as_ref()).filter(|_| !self.is_exempt(host, port)).cloned()

@@ -23,7 +23,6 @@ macro_rules! reasons {
         }
 
         impl Reason {
-            #[must_use]
             pub fn as_str(&self) -> &str {
                 match self {
                     Self::Unset => "",
@@ -273,7 +272,6 @@ reasons! {
 }
 
 impl Reason {
-    #[must_use]
     pub const fn is_unset(&self) -> bool {
         matches!(self, Self::Unset)
     }

@@ -21,7 +21,6 @@ pub struct SourceFilter {
 
 impl SourceFilter {
     /// Whether the filter has no settings, so that the source is used as it is.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -34,14 +33,12 @@ impl SourceFilter {
 }
 
 /// The pattern that matches exactly this path.
-#[must_use]
 pub fn literal_pattern(path: &str) -> String {
     let escaped = path.chars().flat_map(|c| r"\*?[]{} ".contains(c).then_some('\\').into_iter().chain([c]));
     format!("/{}", escaped.collect::<String>())
 }
 
 /// The path that a [`literal_pattern`] matches.
-#[must_use]
 pub fn literal_path(pattern: &str) -> String {
     let mut rest = pattern.trim_matches('/').chars();
     std::iter::from_fn(|| rest.next().and_then(|c| if c == '\\' { rest.next() } else { Some(c) })).collect()
@@ -101,14 +98,12 @@ pub struct Matcher {
 impl Matcher {
     /// Whether a listing skips the entry and everything below it. A directory that `include` does not match is still
     /// entered, because files inside it may match.
-    #[must_use]
     pub fn skips(&self, path: &str, is_directory: bool) -> bool {
         let excludes = |patterns| verdicts(patterns, path, is_directory).any(|is_match| is_match);
         self.exclude.as_ref().is_some_and(excludes) || !(is_directory || self.includes(path, false))
     }
 
     /// Whether `include` selects the entry.
-    #[must_use]
     pub fn includes(&self, path: &str, is_directory: bool) -> bool {
         self.include.as_ref().is_none_or(|patterns| verdicts(patterns, path, is_directory).next() == Some(true))
     }

@@ -50,7 +50,6 @@ pub enum Outcome {
 
 impl CheckReport {
     /// Why the store is not usable; `None` if it is usable.
-    #[must_use]
     pub fn problem(&self) -> Option<String> {
         let bad = || self.calls.iter().filter(|call| call.required && call.outcome != Outcome::Ok);
         let mut missing: Vec<&str> = bad().filter_map(|call| call.permission.as_deref()).collect();

@@ -60,7 +60,6 @@ pub enum Compare {
 
 impl Compare {
     /// The key that the condition checks.
-    #[must_use]
     pub fn key(&self) -> &str {
         match self {
             Self::Absent { key } | Self::UnchangedSince { key, .. } => key,
@@ -68,7 +67,6 @@ impl Compare {
     }
 
     /// Whether the condition holds, given the revision at which its key was last written, if the key exists.
-    #[must_use]
     pub fn holds(&self, mod_revision: Option<Revision>) -> bool {
         match self {
             Self::Absent { .. } => mod_revision.is_none(),
@@ -92,7 +90,6 @@ pub enum Op {
 
 impl Op {
     /// The key that is written.
-    #[must_use]
     pub fn key(&self) -> &str {
         match self {
             Self::Put { key, .. } | Self::Delete { key } => key,
@@ -111,7 +108,6 @@ pub struct Txn {
 
 impl Txn {
     /// Creates `key`, which must be absent.
-    #[must_use]
     pub fn create(key: impl Into<String>, value: Vec<u8>) -> Self {
         let key = key.into();
         Self {
@@ -122,7 +118,6 @@ impl Txn {
     }
 
     /// Replaces `key`, last written at `revision`.
-    #[must_use]
     pub fn replace(key: impl Into<String>, revision: Revision, value: Vec<u8>) -> Self {
         let key = key.into();
         Self {
@@ -133,7 +128,6 @@ impl Txn {
     }
 
     /// Deletes `key`, last written at `revision`.
-    #[must_use]
     pub fn delete(key: impl Into<String>, revision: Revision) -> Self {
         let key = key.into();
         Self {
@@ -144,7 +138,6 @@ impl Txn {
     }
 
     /// The first key that is written twice, if any: such a transaction is malformed.
-    #[must_use]
     pub fn written_twice(&self) -> Option<&str> {
         let mut seen = std::collections::BTreeSet::new();
         self.ops.iter().map(Op::key).find(|key| !seen.insert(*key))
@@ -174,7 +167,6 @@ pub struct Event {
 }
 
 /// The exclusive upper end of the keys that begin with `prefix`, or none if there is no such end.
-#[must_use]
 pub fn prefix_end(prefix: &str) -> Option<Vec<u8>> {
     let mut end = prefix.as_bytes().to_vec();
     while let Some(last) = end.pop() {

@@ -30,7 +30,6 @@ pub enum ColumnType {
 
 impl ColumnType {
     /// The name that users see.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Text => "text",
@@ -41,7 +40,6 @@ impl ColumnType {
     }
 
     /// The declared type in SQLite. A name that contains `TEXT` has text affinity.
-    #[must_use]
     pub const fn declared(self) -> &'static str {
         match self {
             Self::Text => "TEXT",
@@ -51,7 +49,6 @@ impl ColumnType {
         }
     }
 
-    #[must_use]
     pub fn from_declared(declared: &str) -> Option<Self> {
         [Self::Text, Self::Integer, Self::Real, Self::Time].into_iter().find(|kind| kind.declared() == declared)
     }
@@ -88,12 +85,10 @@ impl Rows {
     pub const DATASET: Self = Self::namespaced("data.fluid.io", "datasets").named("dataset");
 
     /// Rows of a cluster-scoped resource.
-    #[must_use]
     pub const fn fleet(group: &'static str, resource: &'static str) -> Self {
         Self { group, resource, is_namespaced: false, name_column: None, condition: None }
     }
 
-    #[must_use]
     pub const fn namespaced(group: &'static str, resource: &'static str) -> Self {
         Self { is_namespaced: true, ..Self::fleet(group, resource) }
     }
@@ -126,7 +121,6 @@ pub struct Table {
 
 impl Table {
     /// The query that shows the rows stored in `source`.
-    #[must_use]
     pub fn view_of(&self, source: &str) -> String {
         let shown = |Column { name, lookup, .. }: &Column| match *lookup {
             "" => format!("\"{name}\""),
@@ -167,7 +161,6 @@ pub struct RowChanges {
 
 impl RowChanges {
     /// The rows to remove and add to turn `old` into `new`. A row may occur several times.
-    #[must_use]
     pub fn between(old: Vec<Row>, mut new: Vec<Row>) -> Self {
         let mut unmatched: BTreeMap<&Row, usize> = BTreeMap::new();
         for row in &old {

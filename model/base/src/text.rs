@@ -3,14 +3,12 @@
 use std::fmt::Write as _;
 
 /// Whether a character can move a terminal's cursor, break a line, or reorder the text around it.
-#[must_use]
 pub fn is_control(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// `text` on one line, with its control characters escaped.
-#[must_use]
 pub fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -25,7 +23,6 @@ pub fn plain(text: &str) -> String {
 
 /// Like [`plain`], but keeps newlines and tabs. It uses JSON's escapes, so an escaped JSON document still has the same
 /// value.
-#[must_use]
 pub fn plain_lines(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -39,14 +36,12 @@ pub fn plain_lines(text: &str) -> String {
 }
 
 /// Like [`plain`], cut to a length that suits an error message.
-#[must_use]
 pub fn printable(text: &str) -> String {
     const MAX_LENGTH: usize = 120;
     text.char_indices().nth(MAX_LENGTH).map_or_else(|| plain(text), |(end, _)| plain(&text[..end]) + "…")
 }
 
 /// A number with a comma between its groups of three digits: `4,822`.
-#[must_use]
 pub fn number(value: u64) -> String {
     match value / 1000 {
         0 => value.to_string(),
@@ -55,13 +50,11 @@ pub fn number(value: u64) -> String {
 }
 
 /// A number with the right form of its noun: `1 file`, `4,822 files`.
-#[must_use]
 pub fn count(value: u64, one: &str, many: &str) -> String {
     format!("{} {}", number(value), if value == 1 { one } else { many })
 }
 
 /// Escapes text for a CSV cell. Text that a spreadsheet would treat as a formula gets a leading apostrophe.
-#[must_use]
 pub fn csv_cell(text: &str) -> String {
     let mut cell = plain_lines(text);
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);

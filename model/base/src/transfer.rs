@@ -28,7 +28,6 @@ pub enum Bottleneck {
 
 impl Bottleneck {
     /// The bottleneck's name, as a status shows it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Source => "source",
@@ -103,26 +102,22 @@ const fn is_zero(count: &u64) -> bool {
 
 impl Changes {
     /// Whether more files are removed than `max_delete` allows. The default limit is half of [`Self::files_before`].
-    #[must_use]
     pub fn removes_too_many(&self, max_delete: Option<u64>) -> bool {
         self.lost() > max_delete.unwrap_or(self.files_before().saturating_sub(self.vacuumed) / 2)
     }
 
     /// The number of removals that count against the limit on deletions.
-    #[must_use]
     pub const fn lost(&self) -> u64 {
         self.all_removed().saturating_sub(self.vacuumed)
     }
 
     /// The number of removed files, whoever wrote them.
-    #[must_use]
     pub const fn all_removed(&self) -> u64 {
         self.removed.saturating_add(self.removed_foreign)
     }
 
     /// The number of files that the removals are measured against: those of the copy or, if other people's files are
     /// removed too, all that the target had.
-    #[must_use]
     pub const fn files_before(&self) -> u64 {
         if self.removed_foreign == 0 {
             return self.previous_files;
@@ -131,13 +126,11 @@ impl Changes {
     }
 
     /// The number of files that the source has.
-    #[must_use]
     pub const fn at_source(&self) -> u64 {
         self.added + self.changed + self.renamed + self.compared + self.unchanged
     }
 
     /// Whether no file is written or removed.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.added + self.changed + self.renamed + self.removed + self.removed_foreign == 0
     }
@@ -197,19 +190,16 @@ pub enum Refusal {
 
 impl MirrorRules {
     /// Rules that allow any number of removals.
-    #[must_use]
     pub fn unlimited() -> Self {
         Self { max_delete: Some(u64::MAX), allow_empty: true, ..Self::default() }
     }
 
     /// Whether an option is set that the oldest agents with mirror support would ignore.
-    #[must_use]
     pub const fn has_options(&self) -> bool {
         self.allow_empty || self.keep_foreign || self.delete_before
     }
 
     /// Why a pass with this plan must not run.
-    #[must_use]
     pub fn refusal(&self, plan: &Changes) -> Option<Refusal> {
         if plan.all_removed() > 0 && plan.all_removed() >= plan.files_before() && plan.at_source() == 0 {
             if !self.allow_empty {
@@ -229,7 +219,6 @@ impl MirrorRules {
 
     /// Combines a pass with the recent passes: `removed` is the net number of files that they remove, and
     /// `previous_files` is the number that the mirror had before them.
-    #[must_use]
     pub fn with_recent(&self, plan: &Changes) -> Changes {
         Changes {
             removed: self.recently_removed.saturating_add(plan.lost()).saturating_sub(plan.added),
@@ -250,13 +239,11 @@ pub struct Payload {
 impl Payload {
     /// The payload of one file. A file with several parts needs two extra requests: to stat it, or to begin and
     /// complete its upload.
-    #[must_use]
     pub const fn of_file(bytes: u64, part_size: u64) -> Self {
         Self { bytes, requests: if bytes > part_size { bytes.div_ceil(part_size) + 2 } else { 1 } }
     }
 
     /// The payload of files of which only the totals are known. All files are assumed to have the same size.
-    #[must_use]
     pub fn of_totals(bytes: u64, files: u64) -> Self {
         Self { bytes, requests: files.saturating_mul(Self::of_file(bytes / files.max(1), DEFAULT_PART_SIZE).requests) }
     }

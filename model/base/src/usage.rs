@@ -25,7 +25,6 @@ pub struct Consumer {
 
 impl Consumer {
     /// Creates a consumer. A user whose name is too long for a batch is recorded as unknown.
-    #[must_use]
     pub fn new(dataset: &DatasetKey, reader: &str) -> Self {
         let reader = if reader.len() <= MAX_NAME_BYTES { reader } else { "" };
         Self { dataset: dataset.clone(), reader: reader.to_owned() }

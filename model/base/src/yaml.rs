@@ -5,7 +5,6 @@ use serde_json::Value;
 const MERGE_KEY: &str = "<<";
 
 /// Resolves merge keys (`<<: *anchor`), innermost first. A mapping's own keys win, then the earlier anchors.
-#[must_use]
 pub fn merged(value: Value) -> Value {
     match value {
         Value::Array(items) => items.into_iter().map(merged).collect(),

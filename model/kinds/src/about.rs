@@ -58,7 +58,6 @@ pub enum Availability {
 }
 
 /// Whether a version is described, and why not. `version` is `None` before the first scan.
-#[must_use]
 pub fn availability(dataset: &Dataset, version: Option<&Version>) -> (Availability, String) {
     if !reads_contents(&dataset.metadata) {
         let message =

@@ -63,7 +63,6 @@ pub struct UserInfo<'a> {
 
 impl UserInfo<'_> {
     /// Whether the caller bypasses all roles.
-    #[must_use]
     pub fn is_master(&self) -> bool {
         self.groups.iter().any(|group| group == MASTERS)
     }
@@ -90,7 +89,6 @@ pub struct Refusal {
 pub struct Reach(BTreeMap<String, BTreeSet<String>>);
 
 impl Reach {
-    #[must_use]
     pub fn contains(&self, namespace: &str, name: &str) -> bool {
         ["", namespace].iter().filter_map(|it| self.0.get(*it)).any(|names| names.contains("") || names.contains(name))
     }
@@ -170,13 +168,11 @@ impl Policy {
 
     /// The rules that a binding in `namespace` would grant, if the role exists. `namespace` is empty for a
     /// ClusterRoleBinding.
-    #[must_use]
     pub fn rules_of(&self, namespace: &str, role: &RoleRef) -> Option<&[PolicyRule]> {
         self.role(namespace, role)
     }
 
     /// The objects of a resource to which bindings let `who` apply `verb`.
-    #[must_use]
     pub fn reach(&self, who: UserInfo<'_>, verb: &str, group: &str, resource: &str, subresource: &str) -> Reach {
         let mut entries = Vec::new();
         for (namespace, bindings) in &self.bindings {

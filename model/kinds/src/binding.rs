@@ -33,7 +33,6 @@ fn is_shared(operation: &Value, namespace: Option<&str>) -> bool {
 
 /// The names of the datasets that an operation is bound to. For a flow, these are the names that are known before any
 /// step has run.
-#[must_use]
 pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
     if kind != DataFlow::INFO.kind {
         let is_own = !is_shared(operation, operation["spec"]["dataset"]["namespace"].as_str());
@@ -53,7 +52,6 @@ pub fn names(kind: &str, operation: &Value) -> BTreeSet<String> {
 }
 
 /// Whether `dataset` has this uid now, or had it before it was renamed.
-#[must_use]
 pub fn is_same(uid: &str, dataset: &Dataset) -> bool {
     dataset.metadata.uid == uid || dataset.status.iter().flat_map(|status| &status.earlier_uids).any(|it| it == uid)
 }

@@ -66,7 +66,6 @@ pub const TABLES: &[Table] = &[
 pub const PROJECTION: Projection = Projection { tables: TABLES, version: 3, changes };
 
 /// The rows of the value stored at `key`. Unknown keys and invalid values have none.
-#[must_use]
 pub fn rows(key: &str, value: &[u8]) -> Vec<Row> {
     fn of<R: Resource>(value: &[u8], rows: fn(&R) -> Vec<Row>) -> Vec<Row> {
         R::from_bytes(value).map(|object| rows(&object)).unwrap_or_default()

@@ -24,7 +24,6 @@ const PROHIBITIONS: [&str; 3] = ["AWS_EC2_METADATA_DISABLED", "NO_GCE_CHECK", "A
 
 /// Whether a variable may choose a server or an identity. A fleet that a command starts must not inherit it, or it would
 /// apply to later commands too.
-#[must_use]
 pub fn is_cloud_variable(name: &str) -> bool {
     belongs_to_a_cloud(name) && !PROHIBITIONS.contains(&name)
 }

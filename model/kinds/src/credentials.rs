@@ -10,7 +10,6 @@ use crate::kinds::source::is_secret_option;
 use crate::names::printable;
 
 /// Warnings for the spec of a Dataset, Storage or BackupRepository.
-#[must_use]
 pub fn warnings(spec: &Value) -> Vec<String> {
     let mounts = spec["mounts"].as_array().into_iter().flatten().enumerate();
     let locations = mounts.map(|(index, mount)| (format!("spec.mounts[{index}]"), mount));

@@ -124,7 +124,6 @@ fn role(name: &str, rules: Vec<PolicyRule>) -> ClusterRole {
 }
 
 /// The ClusterRoles.
-#[must_use]
 pub fn roles() -> Vec<ClusterRole> {
     let everything = vec![rule(&["*"], "*", &["*"]), paths(&["*"], &["*"])];
     let discovery = paths(&["get"], &["/api", "/api/*", "/apis", "/apis/*", "/openapi", "/openapi/*"]);
@@ -148,7 +147,6 @@ pub fn roles() -> Vec<ClusterRole> {
 }
 
 /// The ClusterRoleBindings, each named after its role.
-#[must_use]
 pub fn bindings() -> Vec<ClusterRoleBinding> {
     let defaults = [
         ("cluster-admin", MASTERS),
@@ -173,7 +171,6 @@ pub fn bindings() -> Vec<ClusterRoleBinding> {
 
 /// Returns `held` with its missing default rules added, or `None` if none is missing or auto-update is off. Extra rules
 /// are kept.
-#[must_use]
 pub fn completed(held: &ClusterRole, wanted: &ClusterRole) -> Option<ClusterRole> {
     if held.metadata.annotations.get(AUTOUPDATE).is_none_or(|value| value != "true") {
         return None;

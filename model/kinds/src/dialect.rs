@@ -101,7 +101,6 @@ pub(crate) fn is_ignored(key: &str) -> bool {
 }
 
 /// A "did you mean" hint, if `key` is ignored and is close to a known alias.
-#[must_use]
 pub fn misspelling(key: &str) -> Option<String> {
     if !is_ignored(key) {
         return None;
@@ -112,7 +111,6 @@ pub fn misspelling(key: &str) -> Option<String> {
 }
 
 /// Warnings for the ignored options in the spec of a Dataset, Storage or BackupRepository.
-#[must_use]
 pub fn warnings(spec: &Value) -> Vec<String> {
     let mut keys = BTreeSet::new();
     for location in spec["mounts"].as_array().into_iter().flatten().chain([spec]) {
@@ -129,13 +127,11 @@ pub fn warnings(spec: &Value) -> Vec<String> {
 }
 
 /// Whether `key` is an alias of a secret option.
-#[must_use]
 pub fn is_secret(key: &str) -> bool {
     NAMES.iter().any(|name| name.is_secret && name.others.iter().any(|other| other.eq_ignore_ascii_case(key)))
 }
 
 /// Translates the non-secret options of a location to their native names and formats.
-#[must_use]
 pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut read = translate(scheme, given.clone());
     if !given.contains_key("endpoint")
@@ -147,7 +143,6 @@ pub fn options(scheme: &str, given: &BTreeMap<String, String>) -> BTreeMap<Strin
 }
 
 /// Translates option names for a scheme to the native ones, and drops engine-specific options.
-#[must_use]
 pub fn translate<V>(scheme: &str, options: impl IntoIterator<Item = (String, V)>) -> BTreeMap<String, V> {
     let mut read = BTreeMap::new();
     for (key, value) in options {

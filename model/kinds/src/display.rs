@@ -5,7 +5,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 /// How long ago, in the few characters that `kubectl` uses: `45s`, `5m30s`, `3h`, `2d4h`, `400d`, `3y40d`.
-#[must_use]
 pub fn age(then: Timestamp, now: Timestamp) -> String {
     let seconds = now.as_second() - then.as_second();
     let two = |big: i64, big_unit: &str, small: i64, small_unit: &str| {
@@ -28,7 +27,6 @@ pub fn age(then: Timestamp, now: Timestamp) -> String {
 }
 
 /// The first few paths, quoted and joined by commas, for a message.
-#[must_use]
 pub fn first_paths(paths: &[impl AsRef<str>]) -> String {
     const SHOWN: usize = 5;
     let first: Vec<_> = paths.iter().take(SHOWN).map(|path| format!("{:?}", path.as_ref())).collect();
@@ -52,7 +50,6 @@ fn in_units(bytes: u64, limit: f64) -> (f64, &'static str) {
 }
 
 /// A size for people: `12 B`, `63.1 KiB`, `115 MiB`.
-#[must_use]
 pub fn human_bytes(bytes: u64) -> String {
     let (value, unit) = in_units(bytes, 1023.5);
     let decimals = usize::from(unit != "B" && value < 99.95);
@@ -60,14 +57,12 @@ pub fn human_bytes(bytes: u64) -> String {
 }
 
 /// A size as Fluid writes it into statuses, where programs read it: `1.50GiB`.
-#[must_use]
 pub fn fluid_bytes(bytes: u64) -> String {
     let (value, unit) = in_units(bytes, 1024.0);
     format!("{value:.2}{unit}")
 }
 
 /// A length of time for people: `0.3 s`, `45 s`, `12 min`, `3 h 5 min`, `4 days`.
-#[must_use]
 pub fn human_duration(duration: Duration) -> String {
     let tenths = (duration.as_millis() + 50) / 100;
     let seconds = (duration.as_millis() + 500) / 1000;
@@ -83,7 +78,6 @@ pub fn human_duration(duration: Duration) -> String {
 }
 
 /// When something happened, for people: `just now`, `12 min ago`.
-#[must_use]
 pub fn ago(then: Timestamp, now: Timestamp) -> String {
     match Duration::try_from(now.duration_since(then)) {
         Ok(passed) if passed.as_secs() >= 60 => format!("{} ago", human_duration(passed)),
@@ -92,7 +86,6 @@ pub fn ago(then: Timestamp, now: Timestamp) -> String {
 }
 
 /// Reads a positive duration such as `90s`, `1h 30m`, `30d` or `2w`.
-#[must_use]
 pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
     let span: jiff::Span = text.trim().parse().ok()?;
     span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok().filter(jiff::SignedDuration::is_positive)
@@ -100,7 +93,6 @@ pub fn parse_duration(text: &str) -> Option<jiff::SignedDuration> {
 
 /// Formats an amount of money with two decimals, or with more if a small amount needs them to show two significant
 /// digits.
-#[must_use]
 pub fn amount(value: f64) -> String {
     let is_hidden = |decimals: &u8| value > 0.0 && value * 10f64.powi((*decimals).into()) < 10.0;
     format!("{value:.*}", 2 + (2..12).take_while(is_hidden).count())

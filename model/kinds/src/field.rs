@@ -11,12 +11,10 @@ use crate::names::printable;
 pub struct Path(String);
 
 impl Path {
-    #[must_use]
     pub fn root(name: &str) -> Self {
         Self(name.to_owned())
     }
 
-    #[must_use]
     pub fn key(&self, name: &str) -> Self {
         if name.contains(['.', '/', '[', ']']) {
             Self(format!("{}[{name}]", self.0))
@@ -25,7 +23,6 @@ impl Path {
         }
     }
 
-    #[must_use]
     pub fn index(&self, i: usize) -> Self {
         Self(format!("{}[{i}]", self.0))
     }
@@ -96,7 +93,6 @@ impl FieldErrors {
         self.push(path, "is immutable: delete the object and create another");
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

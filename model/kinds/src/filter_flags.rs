@@ -118,13 +118,11 @@ fn as_lists(flags: &[Flag]) -> SourceFilter {
 }
 
 /// Whether a pattern has a slash before its end, which in a `.gitignore` ties it to the top of the source.
-#[must_use]
 pub fn is_anchored(pattern: &str) -> bool {
     pattern.trim_end_matches('/').contains('/')
 }
 
 /// Rewrites `dir/**.log`, where both tools let the stars match slashes, since a `.gitignore` does not.
-#[must_use]
 pub fn with_deep_stars(pattern: &str) -> String {
     let deepen = |part: &str| match part.strip_prefix("**") {
         Some(rest) if !rest.is_empty() && !rest.starts_with('*') => format!("**/*{rest}"),

@@ -32,13 +32,11 @@ pub const SEEDED_KEY: &str = "/grants/seeded";
 const NAMED_PLACES: usize = 10;
 
 /// Whether an administrator made the object and no user has changed its places, so that it needs no grant.
-#[must_use]
 pub fn is_exempt(metadata: &ObjectMeta) -> bool {
     metadata.trusted() == Some(true)
 }
 
 /// [`is_exempt`] for an object as JSON.
-#[must_use]
 pub fn is_exempt_value(object: &Value) -> bool {
     object["metadata"]["annotations"][TRUSTED] == "true"
 }
@@ -58,7 +56,6 @@ pub struct Grants {
 impl Grants {
     /// The key prefixes that [`Self::apply`] reads. A reader that loads them in this order never sees [`SEEDED_KEY`]
     /// without the grant that was written with it.
-    #[must_use]
     pub fn prefixes() -> Vec<String> {
         let kinds = [AccessGrant::INFO, Namespace::INFO, Cluster::INFO, Storage::INFO, BackupRepository::INFO];
         [SEEDED_KEY.to_owned()].into_iter().chain(kinds.map(|info| info.prefix())).collect()
@@ -85,19 +82,16 @@ impl Grants {
     }
 
     /// Whether every namespace may use everything.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         !self.is_seeded || self.specs.get(OPEN).is_some_and(AccessGrantSpec::is_open)
     }
 
     /// Whether this namespace may use everything.
-    #[must_use]
     pub fn is_open_to(&self, namespace: &str) -> bool {
         self.any(namespace, AccessGrantSpec::is_unlimited)
     }
 
     /// The grants as they would be if this grant were deleted.
-    #[must_use]
     pub fn without(&self, grant: &str) -> Self {
         let mut rest = Self { is_seeded: true, ..self.clone() };
         rest.specs.remove(grant);
@@ -116,7 +110,6 @@ impl Grants {
         self.is_open() || self.of(namespace).any(|(_, spec)| allows(spec))
     }
 
-    #[must_use]
     pub fn allows_cluster(&self, namespace: &str, name: &str) -> bool {
         self.any(namespace, |it| chooses(&it.clusters, it.cluster_selector.as_ref(), &self.clusters, name))
     }
@@ -125,7 +118,6 @@ impl Grants {
     ///
     /// A selector states where the data may be, so the hubs must match it. A list of clusters states no such rule: it
     /// excludes the hubs only if their labels put them where no granted cluster is.
-    #[must_use]
     pub fn allows_hubs(&self, namespace: &str, labels: &Labels, ends: [&str; 2]) -> bool {
         let hubs = BTreeMap::from([(ALL.to_owned(), labels.clone())]);
         if self.any(namespace, |it| chooses(&it.clusters, it.cluster_selector.as_ref(), &hubs, ALL)) {
@@ -139,23 +131,19 @@ impl Grants {
     }
 
     /// Whether the namespace is granted any cluster, which need not have joined yet.
-    #[must_use]
     pub fn has_cluster(&self, namespace: &str) -> bool {
         self.any(namespace, |it| !it.clusters.is_empty() || it.cluster_selector.is_some())
     }
 
-    #[must_use]
     pub fn allows_storage(&self, namespace: &str, name: &str) -> bool {
         self.any(namespace, |it| chooses(&it.storages, it.storage_selector.as_ref(), &self.storages, name))
     }
 
-    #[must_use]
     pub fn allows_repository(&self, namespace: &str, name: &str) -> bool {
         self.any(namespace, |it| chooses(&it.repositories, it.repository_selector.as_ref(), &self.repositories, name))
     }
 
     /// The namespace's folders on a cluster, sorted; `None` if it may use every folder there.
-    #[must_use]
     pub fn folders(&self, namespace: &str, cluster: &str) -> Option<Vec<String>> {
         if self.is_open() {
             return None;
@@ -167,7 +155,6 @@ impl Grants {
         (!paths.contains("/")).then(|| paths.into_iter().collect())
     }
 
-    #[must_use]
     pub fn allows(&self, namespace: &str, need: &Need) -> bool {
         match need {
             Need::Cluster(name) => self.allows_cluster(namespace, name),
@@ -195,7 +182,6 @@ impl Grants {
 
     /// The key of a label that differs between `old` and `new`, and that some grant uses to select objects of this
     /// kind.
-    #[must_use]
     pub fn changed_label(&self, kind: &str, old: &Labels, new: &Labels) -> Option<&String> {
         let selectors = self.specs.values().filter_map(|spec| match kind {
             "Namespace" => spec.namespace_selector.as_ref(),
@@ -210,13 +196,11 @@ impl Grants {
     }
 
     /// The needs that the namespace is not granted.
-    #[must_use]
     pub fn missing(&self, namespace: &str, needs: &[Need]) -> Vec<Need> {
         needs.iter().filter(|need| !self.allows(namespace, need)).map(|need| self.least(need.clone())).collect()
     }
 
     /// The narrowest need that must be granted to satisfy `need`.
-    #[must_use]
     pub fn least(&self, need: Need) -> Need {
         match need {
             Need::DefaultMirror { storage, path } if !self.namespaces.contains_key(prefix_owner(&path)) => {
@@ -237,7 +221,6 @@ impl Grants {
 
     /// A message that says what the namespace lacks, which grants it has, and how to grant the rest. If `missing` is
     /// empty, the message says that it lacks a suitable cluster.
-    #[must_use]
     pub fn refusal(&self, namespace: &str, missing: &[Need]) -> String {
         if missing.is_empty() {
             self.refusal_of(namespace, "a cluster that can do this", &[Need::Cluster("CLUSTER".to_owned())])
@@ -247,7 +230,6 @@ impl Grants {
     }
 
     /// Like [`Self::refusal`], but describes the needs as `what`, for places whose names must not be revealed.
-    #[must_use]
     pub fn refusal_of(&self, namespace: &str, what: &str, needs: &[Need]) -> String {
         self.refusal_with(namespace, what, needs, "")
     }
@@ -317,7 +299,6 @@ fn set<T: PartialEq>(map: &mut BTreeMap<String, T>, name: &str, value: Option<T>
 }
 
 /// The labels of a stored object. The cloud and region in a Storage's spec count as labels.
-#[must_use]
 pub fn labels_of(bytes: &[u8]) -> Labels {
     #[derive(Default, Deserialize)]
     #[serde(default)]

@@ -19,7 +19,6 @@ impl SharedKey {
     pub const ALL: [Self; 2] = [Self::Authority, Self::Secrets];
 
     /// The key's name in API paths and commands.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Authority => "authority",
@@ -28,7 +27,6 @@ impl SharedKey {
     }
 
     /// The key of this name, if there is one.
-    #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|key| key.as_str() == name)
     }

@@ -160,7 +160,6 @@ fn validate_quota(new: &Value, old: Option<&Value>) -> Result<FieldErrors, Decod
 }
 
 /// The kind that a store key belongs to.
-#[must_use]
 pub fn kind_of_key(key: &str) -> Option<&'static Kind> {
     let mut parts = key.strip_prefix("/registry/")?.splitn(3, '/');
     let (group, plural) = (parts.next()?, parts.next()?);
@@ -169,7 +168,6 @@ pub fn kind_of_key(key: &str) -> Option<&'static Kind> {
 }
 
 /// The kind served under a group and a plural name.
-#[must_use]
 pub fn find(group: &str, plural: &str) -> Option<&'static Kind> {
     KINDS.iter().find(|k| k.info.group == group && k.info.plural == plural)
 }

@@ -7,13 +7,11 @@ use crate::kinds::dataset::history::Version;
 use crate::kinds::{Dataset, DatasetStatus, PlacementSpec};
 
 /// Whether a version that only caches have must stay cached even when no Placement asks for it.
-#[must_use]
 pub fn outlives_placement(status: &DatasetStatus, version: &Version) -> bool {
     version.only_cached && (version.number == status.version || (version.in_use && !version.tags.is_empty()))
 }
 
 /// The version that the Placement with this uid pins, if no other Placement pins it and only caches have it.
-#[must_use]
 pub fn of_placement<'a>(status: &'a DatasetStatus, uid: &str) -> Option<&'a Version> {
     let is_own = |id: &str| id.split_once('@').is_some_and(|(owner, _)| owner == uid);
     let (_, number) = status.placed_versions.iter().find(|(id, _)| is_own(id))?;
@@ -27,7 +25,6 @@ pub fn of_cluster<'a>(status: &'a DatasetStatus, cluster: &str) -> impl Iterator
 }
 
 /// Whether an edit of a Placement could let one of its clusters drop files of a version that it caches in full.
-#[must_use]
 pub fn may_release(old: &PlacementSpec, new: &PlacementSpec) -> bool {
     let loses_name = |old: &[String], new: &[String]| old.iter().any(|name| !new.contains(name));
     old.version != new.version
@@ -40,7 +37,6 @@ pub fn may_release(old: &PlacementSpec, new: &PlacementSpec) -> bool {
 }
 
 /// A version as commands name it: `NAME@TAG`, or else `NAME@NUMBER`.
-#[must_use]
 pub fn name(dataset: &Dataset, version: &Version) -> String {
     let reference = version.tags.first().cloned().unwrap_or_else(|| version.number.to_string());
     format!("{}@{reference}", dataset.metadata.name)

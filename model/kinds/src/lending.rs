@@ -29,25 +29,21 @@ const FREE: &[&str] = &[OPTION, "storage_class", "skip_unsupported", "metadata"]
 const FREE_SECRETS: &[&str] = &["password", dialect::UNTRIMMED_PASSWORD, "sse_customer_key"];
 
 /// Whether the location's store can be opened with an agent's identity.
-#[must_use]
 pub fn takes_identity(uri: &Uri) -> bool {
     uri.backend().is_some_and(|backend| backend.takes_agent_credentials())
 }
 
 /// Whether a location asks for the agent's identity. Any value counts, so that no spelling gets around a check.
-#[must_use]
 pub fn asks(uri: &Uri, options: &BTreeMap<String, String>) -> bool {
     options.contains_key(OPTION) && takes_identity(uri)
 }
 
 /// Whether the options have exactly `credentials=agent`.
-#[must_use]
 pub fn is_agent(options: &BTreeMap<String, String>) -> bool {
     options.get(OPTION).is_some_and(|value| value == AGENT)
 }
 
 /// The options that must be the same in a location and its grant, by their native names.
-#[must_use]
 pub fn restricted(options: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
     let kept = options.iter().filter(|(key, _)| !FREE.contains(&key.as_str()) && !dialect::is_ignored(key));
     kept.map(|(key, value)| (key.as_str(), if key == "endpoint" { value.trim_end_matches('/') } else { value }))

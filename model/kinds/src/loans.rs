@@ -122,7 +122,6 @@ fn includes(names: &[String], name: &str) -> bool {
 
 impl Loans {
     /// Whether the agent of `cluster` may carry out the request.
-    #[must_use]
     pub fn allow(&self, cluster: &str, request: Request<'_>) -> bool {
         if request.options.contains_key(DIGEST_OPTION) && !self.local.contains(cluster) {
             return false;
@@ -139,7 +138,6 @@ impl Loans {
 
     /// If `cluster` may not run jobs or external engines for users of `namespace`: a message that says why, and how to
     /// allow it.
-    #[must_use]
     pub fn program_refusal(&self, cluster: &str, namespace: &str) -> Option<String> {
         let is_allowed = |grant: &IdentityGrantSpec| grant.programs && includes(&grant.namespaces, namespace);
         (self.lends_anything(cluster) && !self.grants_on(cluster).any(is_allowed)).then(|| {
@@ -171,13 +169,11 @@ impl Loans {
 
 impl Request<'_> {
     /// Whether the grant allows this request on the grant's clusters.
-    #[must_use]
     pub fn is_covered_by(self, grant: &IdentityGrantSpec) -> bool {
         self.locations_in(grant).any(|location| (location.write || self.access == Access::Read) && self.fits(location))
     }
 
     /// If the grant has this location but with different options: a sentence that names the granted options.
-    #[must_use]
     pub fn other_options(self, grant: &IdentityGrantSpec) -> Option<String> {
         let location = self.locations_in(grant).find(|location| !self.fits(location))?;
         let options = option_flags(&dialect::options(self.uri.scheme(), &location.options));
@@ -202,7 +198,6 @@ impl Request<'_> {
 
     /// A message that refuses the request on `cluster`, or on all clusters if `None`, and says how an administrator can
     /// allow it.
-    #[must_use]
     pub fn refusal(self, cluster: Option<&str>) -> String {
         let (Borrower { storage, namespace, origin, .. }, uri) = (self.borrower, self.uri);
         if self.options.contains_key(DIGEST_OPTION) {

@@ -33,14 +33,12 @@ pub const UNTRIED: &str = "fluvial.io/untried";
 pub const OPTIONS_OF: &str = "fluvial.io/options-of";
 
 /// Whether the hub has created an object for a location, so that later requests for that location may change it.
-#[must_use]
 pub fn is_registered(meta: &ObjectMeta) -> bool {
     meta.labels.contains_key(REGISTERED)
 }
 
 /// Whether agents read a dataset's tables and README. By default they do not if the dataset was registered for a
 /// location, because its user has asked only for a copy.
-#[must_use]
 pub fn reads_contents(meta: &ObjectMeta) -> bool {
     let chosen = meta.annotations.get(crate::kinds::dataset::annotations::READ_CONTENTS);
     chosen.map_or_else(|| !is_registered(meta), |text| text == "true")
@@ -57,7 +55,6 @@ pub struct Holder<'a> {
 
 /// The datasets that have a place in a source or in a copy. The innermost come first.
 /// A folder does not count if its cluster is one of those `elsewhere`, on other machines than the caller's.
-#[must_use]
 pub fn holders<'a>(datasets: &'a [Dataset], place: &Uri, elsewhere: &[&str]) -> Vec<Holder<'a>> {
     let mut found = Vec::new();
     for (dataset, status) in datasets.iter().filter_map(|dataset| Some((dataset, dataset.status.as_ref()?))) {
@@ -190,7 +187,6 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    #[must_use]
     pub fn account(&self) -> Account {
         Account::of_report(self.equal, &self.report)
     }

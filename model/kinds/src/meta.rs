@@ -123,13 +123,11 @@ pub struct OwnerReference {
 
 impl ObjectMeta {
     /// The user who created the object, if that was recorded.
-    #[must_use]
     pub fn creator(&self) -> Option<&str> {
         self.annotations.get(CREATOR).map(String::as_str)
     }
 
     /// Whom to ask about the object: the annotation [`OWNER`], or else its creator.
-    #[must_use]
     pub fn owner(&self) -> Option<&str> {
         self.annotations
             .get(OWNER)
@@ -139,7 +137,6 @@ impl ObjectMeta {
     }
 
     /// Whether the object counts as an administrator's. `None` if it was created before the hub recorded this.
-    #[must_use]
     pub fn trusted(&self) -> Option<bool> {
         self.annotations.get(TRUSTED).map(|value| value == "true")
     }
@@ -155,7 +152,6 @@ impl ObjectMeta {
 
     /// The labels to pass on to an operation that this operation starts. The tracking labels of deployment tools are
     /// left out, because those tools would otherwise prune the new operation.
-    #[must_use]
     pub fn inheritable_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         labels.retain(|key, _| !TRACKING_LABELS.iter().any(|tracking| key.starts_with(tracking)));

@@ -31,7 +31,6 @@ pub enum NameRule {
 
 impl NameRule {
     /// Why `name` breaks the rule, or nothing if it does not.
-    #[must_use]
     pub fn problem(self, name: &str) -> Option<String> {
         if name.is_empty() {
             return Some("must not be empty".to_owned());
@@ -46,7 +45,6 @@ impl NameRule {
     }
 
     /// The valid name that is most similar to `text`. `None` if the text has no ASCII letter or digit.
-    #[must_use]
     pub fn closest(self, text: &str) -> Option<String> {
         let words: Vec<&str> =
             text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
@@ -59,7 +57,6 @@ impl NameRule {
     }
 
     /// The longest name, in bytes.
-    #[must_use]
     pub const fn longest(self) -> usize {
         match self {
             Self::Dns1035Label | Self::Dns1123Label => MAX_LABEL,
@@ -100,7 +97,6 @@ fn segment_problem(name: &str) -> Option<String> {
 }
 
 /// Why `key` is not a valid label or annotation key (`[prefix/]name`); `None` if it is valid.
-#[must_use]
 pub fn label_key_problem(key: &str) -> Option<String> {
     let (prefix, name) = match key.split_once('/') {
         Some((prefix, name)) => (Some(prefix), name),
@@ -119,7 +115,6 @@ pub fn label_key_problem(key: &str) -> Option<String> {
 }
 
 /// Why `value` is not a valid label value; `None` if it is valid or empty.
-#[must_use]
 pub fn label_value_problem(value: &str) -> Option<String> {
     (!value.is_empty() && !qualified_text(value)).then(|| {
         "must be empty or letters, digits, '-', '_' or '.', starting and ending with a letter or digit, at most 63 \

@@ -16,13 +16,11 @@ use crate::kinds::{Dataset, Home};
 pub const PREFIX: &str = "/orphans/";
 
 /// The prefix of a Storage's records.
-#[must_use]
 pub fn prefix_of(storage: &str) -> String {
     format!("{PREFIX}{storage}/")
 }
 
 /// Identifies where a copy lies, whichever Storage names that place.
-#[must_use]
 pub fn place_id(home: &Home) -> String {
     let place = home.place().map_or_else(|| home.id(), |it| format!("{} {} {}", it.server, it.bucket, it.path));
     Digest::of(place.as_bytes()).to_string()
@@ -51,7 +49,6 @@ pub struct Orphan {
 impl Orphan {
     /// The copies that take space after the dataset is deleted, by their keys. A copy whose claim shows another owner
     /// is not the dataset's any more.
-    #[must_use]
     pub fn left_by(dataset: &Dataset) -> BTreeMap<String, Self> {
         let record = |home: &Home| {
             let orphan = Self {
@@ -75,12 +72,10 @@ impl Orphan {
     }
 
     /// Decodes a stored record.
-    #[must_use]
     pub fn from_bytes(value: &[u8]) -> Option<Self> {
         serde_json::from_slice(value).ok()
     }
 
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         serde_json::json!(self).to_string().into_bytes()
     }

@@ -26,7 +26,6 @@ use crate::resource::Kind;
 pub const UNOBSERVED: i64 = -1;
 
 /// Whether objects of this kind have the conditions.
-#[must_use]
 pub fn applies_to(kind: &str) -> bool {
     rules::of(kind).is_some()
 }
@@ -98,19 +97,16 @@ pub fn derive(kind: &str, server: Server, object: &mut Value) {
 }
 
 /// The readiness that [`derive()`] would report for an object.
-#[must_use]
 pub fn of(kind: &str, server: Server, object: &Value) -> Option<Readiness> {
     Some(rules::find(rules::of(kind)?, server, object).readiness)
 }
 
 /// Whether a field is one that [`derive()`] adds, and that a client may therefore send back.
-#[must_use]
 pub fn is_derived_field(kind: &str, path: &str) -> bool {
     applies_to(kind) && ["status.conditions", "status.observedGeneration"].contains(&path)
 }
 
 /// A kind's schema, extended with the fields that [`derive()`] adds.
-#[must_use]
 pub fn schema(kind: &Kind) -> Value {
     let mut schema = (kind.schema)().to_value();
     if applies_to(kind.info.kind) {

@@ -39,14 +39,12 @@ pub struct Recency {
 }
 
 impl DatasetStatus {
-    #[must_use]
     pub fn recency(&self, version: &Version) -> Recency {
         let last_seen = version.replaced_time.map_or(version.time, |replaced| replaced.max(version.time));
         Recency { is_current: version.number == self.version, last_seen, number: version.number }
     }
 
     /// Why the sources cannot be read, if that is known.
-    #[must_use]
     pub fn source_problem(&self) -> Option<&str> {
         let failed = || {
             self.conditions.iter().find(|it| it.kind == scanned::CONDITION && it.reason == scanned::SOURCE_UNREADABLE)
@@ -55,7 +53,6 @@ impl DatasetStatus {
     }
 
     /// The path of a lost file of a version, if every copy that has the version is known to have lost one.
-    #[must_use]
     pub fn lost_file_of(&self, version: &Version) -> Option<&String> {
         let holders = self.homes.iter().filter(|home| home.has_files_of(version));
         let paths = holders.map(|home| version.roots().find_map(|root| home.keeping.damaged.get(root)));
@@ -63,7 +60,6 @@ impl DatasetStatus {
     }
 
     /// Names the restore points of which every copy is known to have lost a file, if there are any.
-    #[must_use]
     pub fn broken_restore_points(&self) -> Option<String> {
         let broken: Vec<_> = self.restore_points().filter_map(|it| Some((it.number, self.lost_file_of(it)?))).collect();
         let (path, numbers) = (broken.first()?.1, broken.iter().map(|(number, _)| number.to_string()));
@@ -75,7 +71,6 @@ impl DatasetStatus {
     }
 
     /// Whether a copy's own files are the current version, and the copy can be read.
-    #[must_use]
     pub fn has_current(&self, home: &Home) -> bool {
         let is_current =
             self.current_version().map_or(self.root.as_ref() == Some(&home.root), |it| it.has_root(&home.root));
@@ -85,13 +80,11 @@ impl DatasetStatus {
 
 impl Dataset {
     /// Whether the files may have content types, metadata and tags, which only copies in buckets keep.
-    #[must_use]
     pub fn has_object_attributes(&self) -> bool {
         self.readable_sources().into_iter().any(|(_, uri)| uri.is_object_store())
     }
 
     /// Whether a copy may lack the content types, metadata and tags of the source's objects.
-    #[must_use]
     pub fn lacks_attributes_in(&self, home: &Home) -> bool {
         let is_in_bucket = Uri::parse(&home.uri).is_ok_and(|uri| uri.is_object_store());
         self.has_object_attributes() && (home.keeping.lacks_attributes || !is_in_bucket)
@@ -99,7 +92,6 @@ impl Dataset {
 
     /// The dataset's copies, without any that is its source or is being removed. Copies at the same place are listed
     /// once.
-    #[must_use]
     pub fn distinct_copies(&self) -> Vec<&Home> {
         let mut homes: Vec<&Home> = self.status.iter().flat_map(|status| &status.homes).collect();
         homes.retain(|home| home.state != HomeState::Removing && !self.has_source_in(home));
@@ -112,7 +104,6 @@ impl Dataset {
     /// equal versions, healthy copies come first, then those with the objects' attributes, and then those that keep the
     /// most versions. A copy whose pass was interrupted is included, because it may still have all files or get them from
     /// another copy.
-    #[must_use]
     pub fn successors(&self) -> Vec<(&Home, &Version)> {
         let Some(status) = &self.status else { return Vec::new() };
         let is_usable = |home: &&Home| home.outage.is_none() && (home.claim.conflict.is_none() || home.claim.caught_up);
@@ -133,7 +124,6 @@ impl Dataset {
 
     /// Counts the places that hold the current version and the tagged versions, and decides whether the dataset is at
     /// risk.
-    #[must_use]
     pub fn redundancy(&self) -> Redundancy {
         let Some(status) = self.status.as_ref().filter(|status| status.root.is_some()) else {
             let wanted = self.status.as_ref().and_then(|status| status.protection.as_ref()?.wanted());

@@ -35,13 +35,11 @@ const REGISTRATIONS: &str = "/offers/";
 const DIGEST: usize = 8;
 
 /// The key prefix of one cluster's dataset registrations.
-#[must_use]
 pub fn registrations_prefix(cluster: &str) -> String {
     format!("{REGISTRATIONS}{cluster}/")
 }
 
 /// The key of one dataset registration.
-#[must_use]
 pub fn registration_key(cluster: &str, namespace: &str, name: &str) -> String {
     format!("{REGISTRATIONS}{cluster}/{namespace}/{name}")
 }
@@ -83,7 +81,6 @@ impl DatasetRegistration {
     }
 
     /// The registration of the Dataset with this metadata.
-    #[must_use]
     pub fn new(meta: &ObjectMeta, spec: DatasetSpec) -> Self {
         let mut annotations = meta.annotations.clone();
         annotations.retain(|key, _| FORWARDED.contains(&key.as_str()));
@@ -115,7 +112,6 @@ impl DatasetRegistration {
     }
 
     /// Candidate names on the hub, in order of preference. Another cluster or a hub user may have taken the first.
-    #[must_use]
     pub fn names(&self, cluster: &str) -> [String; 2] {
         let long = format!("{}-{cluster}", self.name);
         let longest = NameRule::Dns1035Label.longest();
@@ -128,7 +124,6 @@ impl DatasetRegistration {
     }
 
     /// The value of the annotation [`ORIGIN`].
-    #[must_use]
     pub fn origin(&self, cluster: &str) -> String {
         origin(cluster, &self.name, &self.cluster_uid)
     }
@@ -136,7 +131,6 @@ impl DatasetRegistration {
     /// Whether this registration is for the Dataset from which the hub's `dataset` was detached, so that the two are
     /// joined again. If the dataset has copies, the sources must be the same too, because the next sync would otherwise
     /// replace the copies with unrelated files.
-    #[must_use]
     pub fn resumes(&self, cluster: &str, dataset: &Dataset) -> bool {
         let Some(recorded) = dataset.metadata.annotations.get(ORIGIN) else { return false };
         let is_same_dataset = *recorded == self.origin(cluster) || *recorded == origin(cluster, &self.name, "");
@@ -148,14 +142,12 @@ impl DatasetRegistration {
     }
 
     /// The labels of the hub's Dataset.
-    #[must_use]
     pub fn labels(&self, cluster: &str) -> BTreeMap<String, String> {
         let own = (CLUSTER_LABEL.to_owned(), cluster.to_owned());
         self.labels.clone().into_iter().chain([own]).collect()
     }
 
     /// The spec of the hub's Dataset.
-    #[must_use]
     pub fn spec(&self, cluster: &str) -> DatasetSpec {
         let mut spec = self.spec.clone();
         let stay = |option: &mut EncryptOption| {
@@ -170,40 +162,34 @@ impl DatasetRegistration {
 }
 
 /// The cluster that registered a dataset.
-#[must_use]
 pub fn cluster_of(dataset: &Dataset) -> Option<&str> {
     dataset.metadata.labels.get(CLUSTER_LABEL).map(String::as_str)
 }
 
 /// The value of the annotation [`ORIGIN`] for the Dataset `name`. `cluster_uid` may be empty.
-#[must_use]
 pub fn origin(cluster: &str, name: &str, cluster_uid: &str) -> String {
     if cluster_uid.is_empty() { format!("{cluster}/{name}") } else { format!("{cluster}/{name}/{cluster_uid}") }
 }
 
 /// The cluster that used to register a dataset, if no cluster registers it now.
-#[must_use]
 pub fn former_cluster_of(dataset: &Dataset) -> Option<&str> {
     let origin = dataset.metadata.annotations.get(ORIGIN).filter(|_| cluster_of(dataset).is_none())?;
     origin.split('/').next()
 }
 
 /// Whether the hub keeps a dataset when its Dataset or its cluster is removed: it has copies or tags.
-#[must_use]
 pub fn outlives_registration(dataset: &Dataset) -> bool {
     let Some(status) = &dataset.status else { return false };
     !status.homes.is_empty() || status.versions.iter().any(|version| !version.tags.is_empty())
 }
 
 /// Whether an object is shared with `name`.
-#[must_use]
 pub fn is_shared_with(object: &ObjectMeta, name: &str) -> bool {
     let with = object.annotations.get(SHARED_WITH).map(String::as_str).unwrap_or_default();
     with.split(',').map(str::trim).any(|one| one == "*" || one == name)
 }
 
 /// Whether `cluster` registered the dataset and Fluid serves it there.
-#[must_use]
 pub fn is_served_by_fluid(dataset: &Dataset, cluster: &str) -> bool {
     let is_served_by_fluid = |runtime: &BoundRuntime| runtime.served_by_fluid == Some(true);
     cluster_of(dataset) == Some(cluster) && dataset.spec.runtimes.iter().any(is_served_by_fluid)

@@ -78,26 +78,22 @@ pub struct KindInfo {
 
 impl KindInfo {
     /// `group/version`, or `version` for the core group.
-    #[must_use]
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
     }
 
     /// The store key prefix of the kind.
-    #[must_use]
     pub fn prefix(&self) -> String {
         let group = if self.group.is_empty() { "core" } else { self.group };
         ["/registry/", group, "/", self.plural, "/"].concat()
     }
 
     /// The store key prefix of the kind in one namespace.
-    #[must_use]
     pub fn namespace_prefix(&self, namespace: &str) -> String {
         format!("{}{namespace}/", self.prefix())
     }
 
     /// The key of one object. `namespace` is ignored for cluster-scoped kinds.
-    #[must_use]
     pub fn key(&self, namespace: &str, name: &str) -> String {
         match self.scope {
             Scope::Namespaced => format!("{}{namespace}/{name}", self.prefix()),
@@ -218,7 +214,6 @@ pub struct Kind {
 
 impl Kind {
     /// The table row for the kind `R`.
-    #[must_use]
     pub const fn of<R: Resource>() -> Self {
         Self { info: R::INFO, scale: R::SCALE, decode: decode::<R>, validate: validate::<R>, schema: schema::<R> }
     }
@@ -267,7 +262,6 @@ macro_rules! object {
 
         impl $name {
             /// A new object with this spec, not yet stored.
-            #[must_use]
             pub fn new(namespace: &str, name: &str, spec: $spec) -> Self {
                 Self {
                     api_version: <Self as $crate::resource::Resource>::INFO.api_version(),

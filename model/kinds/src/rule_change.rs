@@ -28,7 +28,6 @@ pub struct RuleChange {
 
 impl RuleChange {
     /// The default name of the rule. It depends only on the datasets, so repeating a command changes the same rule.
-    #[must_use]
     pub fn default_name(&self) -> String {
         let datasets = &self.datasets;
         if let Some(only) = datasets.only() {
@@ -92,7 +91,6 @@ impl RuleChange {
 }
 
 /// What a change does to a rule, in the words of `kubectl apply`.
-#[must_use]
 pub fn outcome(old: Option<&CopyRuleSpec>, new: &CopyRuleSpec) -> &'static str {
     match old {
         None => "created",

@@ -24,7 +24,6 @@ impl JsonSchema for Time {
 }
 
 /// The CEL rule for an immutable field, enforced by Kubernetes API servers. The hub checks this in `validate`.
-#[must_use]
 pub fn immutable() -> Value {
     json!([{ "rule": "self == oldSelf", "message": "is immutable: delete the object and create another" }])
 }

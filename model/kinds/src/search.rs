@@ -18,7 +18,6 @@ const MAX_MATCHES: usize = 3;
 const CONTEXT: usize = 30;
 
 /// A text in lower case and without accents.
-#[must_use]
 pub fn fold(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();
@@ -76,7 +75,6 @@ impl Field {
     ];
 
     /// How much a word counts here.
-    #[must_use]
     pub const fn weight(self) -> u32 {
         match self {
             Self::Name | Self::FullName => 20,
@@ -89,14 +87,12 @@ impl Field {
     }
 
     /// Whether only those who may read the files may know this text.
-    #[must_use]
     pub const fn is_contents(self) -> bool {
         matches!(self, Self::Column | Self::Table | Self::Readme)
     }
 }
 
 /// The texts by which a dataset is found.
-#[must_use]
 pub fn texts(dataset: &Dataset, contents: Option<&Contents>) -> Vec<(Field, String)> {
     let meta = &dataset.metadata;
     let mut texts =
@@ -143,18 +139,15 @@ fn member_names(data_type: &str) -> impl Iterator<Item = &str> {
 pub struct Word(Vec<String>);
 
 impl Word {
-    #[must_use]
     pub fn parts(&self) -> &[String] {
         &self.0
     }
 
-    #[must_use]
     pub fn has_slash(&self) -> bool {
         self.0.iter().any(|part| part.contains('/'))
     }
 
     /// Whether the word can match a text of this field.
-    #[must_use]
     pub fn applies_to(&self, field: Field) -> bool {
         field != Field::FullName || self.has_slash()
     }
@@ -208,14 +201,12 @@ fn without_punctuation(word: &str) -> &str {
 pub struct Query(Vec<Word>);
 
 impl Query {
-    #[must_use]
     pub fn new(text: &str) -> Self {
         let word = |text: &str| Word(text.split('*').filter(|part| !part.is_empty()).map(str::to_owned).collect());
         Self(fold(text).split_whitespace().map(without_punctuation).map(word).collect())
     }
 
     /// The query for files. Their paths have no slash at the beginning.
-    #[must_use]
     pub fn for_files(text: &str) -> Self {
         Self::new(
             &Vec::from_iter(text.split_whitespace().map(|word| word.trim_start_matches("./").trim_start_matches('/')))
@@ -223,13 +214,11 @@ impl Query {
         )
     }
 
-    #[must_use]
     pub fn words(&self) -> &[Word] {
         &self.0
     }
 
     /// How well a file's name or path matches, if it does.
-    #[must_use]
     pub fn quality(&self, text: &str) -> Option<u32> {
         let text = fold(text);
         self.0.iter().map(|word| word.quality(&text)).sum()
@@ -237,7 +226,6 @@ impl Query {
 
     /// A dataset's score and its best matches. `None` unless every word matches one of the texts. Each word adds the
     /// score of its best match.
-    #[must_use]
     pub fn rank(&self, texts: &[(Field, String)]) -> Option<(u32, Vec<Match>)> {
         let folded: Vec<String> = texts.iter().map(|(_, text)| fold(text)).collect();
         let mut total = 0;

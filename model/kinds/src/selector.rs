@@ -42,7 +42,6 @@ pub enum Operator {
 
 impl Requirement {
     /// Whether labels meet the condition. `NotIn` holds where the label is absent, as in Kubernetes.
-    #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
         let value = labels.get(&self.key);
         match self.operator {
@@ -55,7 +54,6 @@ impl Requirement {
 }
 
 impl LabelSelector {
-    #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
         self.match_labels.iter().all(|(key, value)| labels.get(key) == Some(value))
             && self.match_expressions.iter().all(|requirement| requirement.matches(labels))

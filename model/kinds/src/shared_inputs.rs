@@ -27,13 +27,11 @@ pub struct SharedInputs {
 
 impl SharedInputs {
     /// An object's record. Without one, no dataset is listed.
-    #[must_use]
     pub fn of(metadata: &ObjectMeta) -> Self {
         metadata.annotations.get(SHARED_INPUTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
     /// Whether the record lists this very dataset, rather than an earlier one of the same name.
-    #[must_use]
     pub fn lists(&self, dataset: &Dataset) -> bool {
         let ObjectMeta { namespace, name, .. } = &dataset.metadata;
         self.datasets.get(&format!("{namespace}/{name}")).is_some_and(|uid| binding::is_same(uid, dataset))
@@ -41,14 +39,12 @@ impl SharedInputs {
 }
 
 /// The resource on which a job's creator needs the verb `get`.
-#[must_use]
 pub const fn files<'a>(namespace: &'a str, name: &'a str) -> ActionTarget<'a> {
     ActionTarget::Resource { group: DATA_GROUP, resource: Dataset::INFO.plural, subresource: "file", namespace, name }
 }
 
 /// The namespace and name of each dataset of another namespace that a job, or the jobs of a flow, name. A name that
 /// depends on the result of a step is left out, so such a step does not get its dataset.
-#[must_use]
 pub fn named(kind: &str, object: &Value) -> BTreeSet<(String, String)> {
     let jobs = if kind == DataProcess::INFO.kind {
         DataProcess::from_value(object).into_iter().collect()

@@ -13,7 +13,6 @@ use crate::uri::Uri;
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// Warnings for the spec of a Dataset, Storage or BackupRepository.
-#[must_use]
 pub fn warnings(spec: &Value) -> Vec<String> {
     let mounts = || items(&spec["mounts"]);
     let mut keys = BTreeSet::new();

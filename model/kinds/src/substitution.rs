@@ -19,7 +19,6 @@ pub enum FillError {
 }
 
 /// The `${…}` references in the strings of a value.
-#[must_use]
 pub fn references(value: &Value) -> Vec<String> {
     match value {
         Value::String(text) => {
@@ -41,17 +40,11 @@ pub fn fill(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<V
 }
 
 /// Substitutes every reference in a text using `lookup`.
-///
-/// # Errors
-/// As [`fill`].
 pub fn fill_text(text: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<String, FillError> {
     Filler { lookup, room: MAX_BODY }.text(text)
 }
 
 /// The bytes in the strings of [`fill`]'s result.
-///
-/// # Errors
-/// As [`fill`].
 pub fn filled_bytes(value: &Value, lookup: &impl Fn(&str) -> Option<String>) -> Result<usize, FillError> {
     let mut filler = Filler { lookup, room: MAX_BODY };
     filler.value(value)?;

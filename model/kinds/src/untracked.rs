@@ -14,7 +14,6 @@ const MAX_EARLIER: usize = 9;
 
 impl DatasetStatus {
     /// The untracked copies, newest first. Older hubs recorded them only in a condition, which is then parsed.
-    #[must_use]
     pub fn untracked_copies(&self) -> Vec<UntrackedCopy> {
         let condition = self.conditions.iter().find(|condition| condition.kind == CONDITION);
         match condition {

@@ -52,14 +52,12 @@ pub const CACHE_PREFIX: &str = "cache://";
 const MAX_URI: usize = 1024;
 
 /// Whether a mount point with this scheme must be a valid [`Uri`]. Other schemes may be meant for an external engine.
-#[must_use]
 pub fn is_reserved_scheme(scheme: &str) -> bool {
     // Earlier releases did not know the alias `az`, so stored mounts may use it in an engine's syntax, or as a host name.
     scheme != "az" && backends::find(scheme).is_some_and(|backend| !backend.is_shared_with_engines())
 }
 
 /// Removes the user, password, query and fragment from a location of any scheme, so that a message can quote it.
-#[must_use]
 pub fn redacted(text: &str) -> String {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
     let backend = backends::of_uri(text);
@@ -81,25 +79,21 @@ pub fn redacted(text: &str) -> String {
 
 impl Uri {
     /// The mount of the dataset's own external engine. Only assignments contain it; [`Self::parse`] refuses it.
-    #[must_use]
     pub fn engine() -> Self {
         Self { scheme: "engine".to_owned(), authority: "mount".to_owned(), path: String::new() }
     }
 
     /// Whether this is [`Self::engine`].
-    #[must_use]
     pub fn is_engine(&self) -> bool {
         self.scheme == "engine"
     }
 
     /// A cluster's cache of the version with this root. Only assignments contain it; [`Self::parse`] refuses it.
-    #[must_use]
     pub fn cache(root: &str) -> Self {
         Self { scheme: "cache".to_owned(), authority: root.to_owned(), path: String::new() }
     }
 
     /// Whether this is a [`Self::cache`].
-    #[must_use]
     pub fn is_cache(&self) -> bool {
         self.scheme == "cache"
     }
@@ -142,61 +136,51 @@ impl Uri {
         Ok(Self { scheme: scheme.to_owned(), authority: authority.to_owned(), path })
     }
 
-    #[must_use]
     pub fn scheme(&self) -> &str {
         &self.scheme
     }
 
     /// The URI's row in the table of backends; `None` for [`Self::engine`] and [`Self::cache`].
-    #[must_use]
     pub fn backend(&self) -> Option<&'static Backend> {
         backends::find(&self.scheme)
     }
 
     /// Whether the location is in an object store.
-    #[must_use]
     pub fn is_object_store(&self) -> bool {
         self.backend().is_some_and(|backend| !backend.capabilities.has_directories())
     }
 
     /// What precedes the path, such as a bucket, host or claim; empty for a local path.
-    #[must_use]
     pub fn authority(&self) -> &str {
         &self.authority
     }
 
     /// The path: empty for a bucket's (or the file system's) root, else with a leading and without a trailing slash.
-    #[must_use]
     pub fn path(&self) -> &str {
         &self.path
     }
 
     /// Whether only the machines of one cluster can reach the location.
-    #[must_use]
     pub fn is_local(&self) -> bool {
         self.is_folder() || self.is_claim() || self.is_engine() || self.is_cache()
     }
 
     /// Whether this is a local directory (`file://`).
-    #[must_use]
     pub fn is_folder(&self) -> bool {
         self.scheme == "file"
     }
 
     /// Whether the location is a PersistentVolumeClaim of a Kubernetes cluster, in the dataset's namespace.
-    #[must_use]
     pub fn is_claim(&self) -> bool {
         self.scheme == "pvc"
     }
 
     /// Whether the location is read-only.
-    #[must_use]
     pub fn is_read_only(&self) -> bool {
         !self.backend().is_some_and(Backend::is_writable)
     }
 
     /// Whether writable mounts support this scheme. They write byte ranges, in place or as upload parts.
-    #[must_use]
     pub fn takes_mount_writes(&self) -> bool {
         self.backend().is_some_and(|backend| backend.writes == Writes::Ranges)
     }
@@ -210,7 +194,6 @@ impl Uri {
     }
 
     /// Whether `other` is this location or is below it.
-    #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         self.scheme == other.scheme
             && self.authority == other.authority
@@ -294,7 +277,6 @@ impl From<Uri> for String {
 }
 
 /// Whether both URIs are valid, and `inner` is or lies below `outer`.
-#[must_use]
 pub fn contains(outer: &str, inner: &str) -> bool {
     matches!((Uri::parse(outer), Uri::parse(inner)), (Ok(outer), Ok(inner)) if outer.contains(&inner))
 }

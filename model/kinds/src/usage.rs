@@ -27,7 +27,6 @@ const MAX_READERS: usize = 256;
 const MAX_BATCHES: usize = 8;
 
 /// The prefix of a dataset's records.
-#[must_use]
 pub fn prefix_of(namespace: &str, dataset: &str) -> String {
     format!("{PREFIX}{namespace}/{dataset}/")
 }
@@ -42,7 +41,6 @@ pub fn decode(json: &[u8], now: Timestamp) -> Result<Batch, String> {
 }
 
 /// Whether a dataset asks for its readers to be recorded.
-#[must_use]
 pub fn records_readers(dataset: &ObjectMeta) -> bool {
     dataset.annotations.get(RECORD_READERS).is_some_and(|value| value == "true")
 }
@@ -87,7 +85,6 @@ pub struct Usage {
 
 impl Usage {
     /// A record without reads.
-    #[must_use]
     pub fn new(dataset: &ObjectMeta, cluster: &str) -> Self {
         Self {
             namespace: dataset.namespace.clone(),
@@ -99,18 +96,15 @@ impl Usage {
     }
 
     /// Decodes a stored record.
-    #[must_use]
     pub fn from_bytes(value: &[u8]) -> Option<Self> {
         serde_json::from_slice(value).ok()
     }
 
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("strings, numbers and times serialize to JSON")
     }
 
     /// When the dataset was last read, or mounted in a pod.
-    #[must_use]
     pub fn last_active(&self) -> Option<Timestamp> {
         self.days.last_key_value().map(|(_, total)| total.last_used_at).max(self.mounted_at)
     }

@@ -58,7 +58,6 @@ pub struct WorkerRequirements {
 
 impl WorkerRequirements {
     /// The requirements in a cache assignment.
-    #[must_use]
     pub fn of(work: &CacheWork) -> Self {
         Self {
             replicas: work.replicas.map(|replicas| usize::try_from(replicas).unwrap_or(usize::MAX)),
@@ -69,7 +68,6 @@ impl WorkerRequirements {
     }
 
     /// All nodes that satisfy these constraints.
-    #[must_use]
     pub fn on(nodes: Option<&WorkerNodes>) -> Self {
         Self { rule: nodes.map(WorkerNodes::rule), ..Self::default() }
     }
@@ -89,7 +87,6 @@ impl WorkerRequirements {
 
 /// The hash key for assigning a file's ranges: its digest if known, otherwise a hash of dataset, version and path. It
 /// is the same on every node.
-#[must_use]
 pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) -> [u8; 32] {
     match digest {
         Some(digest) => *digest,
@@ -98,7 +95,6 @@ pub fn file_key(digest: Option<&[u8; 32]>, uid: &str, root: &str, path: &str) ->
 }
 
 /// The owner of the range that contains `offset`; `None` if no node has capacity.
-#[must_use]
 pub fn owner<'a>(nodes: &'a [Node], file: &[u8; 32], offset: u64) -> Option<&'a Node> {
     let drawn = |node: &'a Node| (score(&node.name, node.capacity_bytes, file, offset / RANGE_BYTES), node);
     nodes.iter().filter(|node| node.capacity_bytes > 0).map(drawn).max_by(compare_scores).map(|(_, node)| node)
@@ -116,7 +112,6 @@ pub fn candidates<'a>(
 /// The nodes that cache a dataset: the `replicas` eligible nodes with the highest scores, highest first. Adding a
 /// replica keeps the others, and a lost node is replaced by one other. Weights are equal, because free space changes as
 /// caches fill and a dataset should not move.
-#[must_use]
 pub fn workers<'a>(nodes: &'a [Node], uid: &str, requirements: &WorkerRequirements) -> Vec<&'a Node> {
     let may = candidates(nodes, uid, requirements);
     let Some(replicas) = requirements.replicas else { return may.collect() };

@@ -26,7 +26,6 @@ pub struct Decision {
 impl Decision {
     /// At most `max` reasons, with rejected clusters first because users ask about those. The entry `*` counts the
     /// omitted ones.
-    #[must_use]
     pub fn top_reasons(&self, max: usize) -> BTreeMap<String, String> {
         if self.reasons.len() <= max {
             return self.reasons.clone();
@@ -66,7 +65,6 @@ impl Failover {
 /// With `failover`, a cluster that stays Unreachable past the grace period keeps its data, and a replacement is added.
 /// If it recovers there is one cluster too many: the one that became available most recently is dropped, after the same
 /// grace period.
-#[must_use]
 pub fn place<'a>(
     choice: &ClusterChoice,
     clusters: impl IntoIterator<Item = &'a Cluster>,

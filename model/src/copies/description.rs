@@ -274,7 +274,6 @@ impl Description {
     }
 
     /// The roots of the manifests that are stored with the description, starting with the copy's own.
-    #[must_use]
     pub fn roots(&self) -> Vec<String> {
         let DescribedCopy { root, kept, .. } = &self.copy;
         std::iter::once(root).chain(kept.iter().filter(|it| *it != root)).cloned().collect()
@@ -361,9 +360,6 @@ impl Description {
     }
 
     /// Checks the file and byte counts that the description states for a manifest against the manifest's actual totals.
-    ///
-    /// # Errors
-    /// If they differ.
     pub fn check_totals(&self, root: &str, totals: Totals) -> Result<(), String> {
         let versions = self.versions.iter().filter(|it| it.root == root).map(|it| (it.files, it.bytes));
         let own = (self.copy.root == root).then_some((self.copy.files, self.copy.bytes));
@@ -378,7 +374,6 @@ impl Description {
 
     /// Whether this description and a claim are for the same copy. After a take-over, the claim may belong to another
     /// dataset.
-    #[must_use]
     pub fn matches(&self, claim: &Claim) -> bool {
         self.namespace == claim.namespace && (self.name == claim.dataset || self.copy.operation == claim.copy)
     }

@@ -15,7 +15,6 @@ use crate::protocol::report::Inventory;
 use crate::uri::Uri;
 
 /// The directory in which a copy's replaced files are set aside. `None` for a mirror that takes up its whole Storage.
-#[must_use]
 pub fn area(home: &Home, storage: &Storage) -> Option<Uri> {
     let area = Uri::parse(&storage.spec.uri).ok()?.join(&format!("{DIRECTORY}/{}", area_name(home))).ok()?;
     (!Uri::parse(&home.uri).ok()?.contains(&area)).then_some(area)

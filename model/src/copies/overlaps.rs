@@ -63,7 +63,6 @@ pub struct Registry {
 
 /// The sources of a dataset as occupants. Sources in read-only backends are left out, because no target can overlap
 /// them.
-#[must_use]
 pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
     let (meta, status) = (&dataset.metadata, dataset.status.as_ref());
     let named: Vec<&str> = annotations::source_clusters(meta).collect();
@@ -97,7 +96,6 @@ fn gives_way(dataset: &Dataset) -> bool {
 }
 
 /// A dataset's sources and copies.
-#[must_use]
 pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Occupant> {
     let copy = |home: &Home| {
         Some(Occupant {
@@ -117,14 +115,12 @@ pub fn of_dataset(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Ve
 
 impl Occupant {
     /// Whether this is a source or a copy of the given dataset.
-    #[must_use]
     pub fn is_of(&self, namespace: &str, name: &str) -> bool {
         self.role != Role::Repository && (&*self.namespace, &*self.name) == (namespace, name)
     }
 
     /// Whether this is a source whose address shows that it lies inside or around the target. An overlap through a link
     /// does not count.
-    #[must_use]
     pub fn is_source_on(&self, target: Target<'_>, clusters: &BTreeMap<String, Cluster>) -> bool {
         self.role == Role::Source && preconditions(target, [self], clusters).is_err()
     }
@@ -164,13 +160,11 @@ impl Occupant {
 /// Whether a copy is a mirror that has completed a pass and is not missing. Any source that overlaps such a mirror was
 /// created later, because the first pass would have been refused otherwise. The mirror is therefore still synced, for
 /// the datasets that read it.
-#[must_use]
 pub fn is_established_mirror(home: &Home) -> bool {
     home.mirror && !home.root.is_empty() && !home.outage.as_ref().is_some_and(|outage| outage.is_missing())
 }
 
 /// The places of a dataset's sources. Folders are placed in the cluster that has scanned them.
-#[must_use]
 pub fn source_places(dataset: &Dataset, status: &DatasetStatus) -> Vec<Place> {
     let cluster = status.source_cluster.as_deref().unwrap_or_default();
     mount_endpoints(dataset).iter().filter_map(|source| source.place(cluster)).collect()

@@ -69,7 +69,6 @@ pub struct Adoption {
 
 impl Adoption {
     /// The result for a copy that is not adopted.
-    #[must_use]
     pub fn skipped(found: &FoundCopy, why: String) -> Self {
         let (namespace, dataset) = name_of(found).unwrap_or_default();
         let (namespace, dataset) = (namespace.to_owned(), dataset.to_owned());
@@ -78,7 +77,6 @@ impl Adoption {
 }
 
 /// The namespace and name of a copy's dataset, as recorded in the Storage. The names have not been validated.
-#[must_use]
 pub fn name_of(found: &FoundCopy) -> Option<(&str, &str)> {
     match (&found.contents, &found.claim) {
         (Ok(contents), _) => Some((&contents.description.namespace, &contents.description.name)),
@@ -88,7 +86,6 @@ pub fn name_of(found: &FoundCopy) -> Option<(&str, &str)> {
 }
 
 /// The location of a copy.
-#[must_use]
 pub fn uri_of(storage: &Storage, found: &FoundCopy) -> Option<Uri> {
     Uri::parse(&storage.spec.uri).ok()?.join(&found.path).ok()
 }
@@ -109,7 +106,6 @@ enum Relation {
 
 /// Decides whether to adopt one copy. Also returns the dataset to store, if it has changed. The caller must give a new
 /// dataset its uid and creation time.
-#[must_use]
 pub fn adopt(inputs: &Inputs<'_>, found: &FoundCopy) -> (Adoption, Option<Dataset>) {
     let uri = uri_of(inputs.storage, found).map(|uri| uri.to_string());
     let mut homes = inputs.existing.iter().flat_map(|dataset| &dataset.status).flat_map(|status| &status.homes);
@@ -140,7 +136,6 @@ fn is_ahead(inputs: &Inputs<'_>, home: &Home, found: &FoundCopy) -> bool {
 /// Takes over the versions and tags of a copy that is ahead of a restored hub, so that they can be read. The claim is
 /// left unchanged, so nothing is written to the copy until a user adopts it. Returns `None` if the copy shows a cutover
 /// that the hub does not know, which is also left to the user.
-#[must_use]
 pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
     let (uri, existing) = (uri_of(inputs.storage, found)?.to_string(), inputs.existing?);
     let old = existing.status.as_ref()?.homes.iter().find(|home| home.is_in(inputs.storage) && home.uri == uri)?;

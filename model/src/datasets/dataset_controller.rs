@@ -60,7 +60,6 @@ const MIGRATIONS: &str = "DataMigrate";
 const SYNCS: &str = "Sync";
 
 /// Computes the dataset's next status and its assignments.
-#[must_use]
 pub fn plan(inputs: &Inputs<'_>) -> Plan {
     let mut next = Plan {
         status: inputs.dataset.status.clone().unwrap_or_default(),

@@ -24,7 +24,6 @@ pub struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    #[must_use]
     pub fn new(place: Place<'a>, clusters: &'a BTreeMap<String, Cluster>, storages: &[Storage]) -> Self {
         let server = |storage: &Storage| {
             let endpoint = sites::endpoint_of(storage).filter(|endpoint| !endpoint.server().is_empty())?;
@@ -39,7 +38,6 @@ impl<'a> Search<'a> {
     /// The plan for a dataset, if it has a source in the place. `to` limits the new source to one Storage.
     ///
     /// A folder, or an unreadable source whose cluster is unknown, counts as being in the cluster that last listed it.
-    #[must_use]
     pub fn plan(&self, dataset: &Dataset, to: Option<&str>) -> Option<LostSource> {
         let status = dataset.status.as_ref()?;
         let sources = mount_endpoints(dataset);

@@ -51,7 +51,6 @@ pub fn changed_objects(message: &Value) -> Result<Vec<ChangedObject>, Notificati
 }
 
 /// The URL that confirms an Amazon SNS subscription, if the message is a subscription confirmation.
-#[must_use]
 pub fn subscription_url(message: &Value) -> Option<&str> {
     if message["Type"] != "SubscriptionConfirmation" {
         return None;
@@ -109,7 +108,6 @@ fn decoded(key: &str, at: impl Fn() -> String) -> Result<String, NotificationErr
 
 /// The paths that the changed objects have in the dataset. Notifications omit the endpoint, so equal bucket names in
 /// two stores cause an unnecessary scan.
-#[must_use]
 pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String> {
     let mut paths = Vec::new();
     for mount in dataset.sources().iter() {
@@ -119,7 +117,6 @@ pub fn changed_paths(dataset: &Dataset, changed: &[ChangedObject]) -> Vec<String
 }
 
 /// Like [`changed_paths`], for one source that appears at the path `top` in the dataset.
-#[must_use]
 pub fn paths_in(source: &Uri, top: &str, changed: &[ChangedObject]) -> Vec<String> {
     let prefix = source.path().trim_matches('/');
     let path = |ChangedObject { key, .. }: &ChangedObject| {

@@ -48,7 +48,6 @@ const SCANS_A_SECOND: usize = 5;
 const FEW_DATASETS: usize = 1000;
 
 /// Edits the status of a dataset, and says which operations to start and to cancel.
-#[must_use]
 pub fn plan(inputs: &Inputs<'_>, status: &mut DatasetStatus) -> Actions {
     let is_draining = |name: &String| inputs.storages.get(name).is_some_and(|storage| storage.spec.draining);
     if inputs.rules.is_empty() && status.protection.is_none() && !status.homes.iter().any(|it| is_draining(&it.storage))
@@ -182,7 +181,6 @@ fn share(inputs: &Inputs<'_>) -> SignedDuration {
 }
 
 /// When a dataset has to be reconciled for its protection, if nothing happens until then.
-#[must_use]
 pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
     // Without a rule, restore points expire only after a successful scan. No timer is needed while they wait for one,
     // because the end of the scan changes the dataset and so causes a reconcile.

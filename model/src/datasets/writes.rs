@@ -129,7 +129,6 @@ impl Sources {
     }
 
     /// Whether the path is hidden because it, or a directory above it, belongs to other people who share the mirror.
-    #[must_use]
     pub fn hides(&self, path: &RelativePath) -> bool {
         self.hidden.iter().any(|hidden| path.strip_prefix(hidden).is_some())
     }
@@ -140,7 +139,6 @@ impl Sources {
     }
 
     /// The source that contains a path of the dataset, and the path relative to that source.
-    #[must_use]
     pub fn locate(&self, path: &RelativePath) -> Option<(&Endpoint, RelativePath)> {
         if self.hides(path) {
             return None;
@@ -149,7 +147,6 @@ impl Sources {
     }
 
     /// The entries of a directory that exists only because sources are below it.
-    #[must_use]
     pub fn names_below(&self, path: &RelativePath) -> BTreeSet<String> {
         self.placed().filter_map(|(_, at)| Some(at.strip_prefix(path)?.components().next()?.to_owned())).collect()
     }
@@ -189,21 +186,18 @@ impl Sources {
 }
 
 /// Whether a mount is the one writer that `ReadWriteOnce` allows.
-#[must_use]
 pub fn is_writer(mount: &DatasetMount, dataset: &Dataset) -> bool {
     mount.spec.dataset == dataset.metadata.name
         && mount.status.as_ref().is_some_and(|it| it.mode == "read-write" && it.phase != DatasetMountPhase::Failed)
 }
 
 /// Whether a cluster's agent can carry out calls now.
-#[must_use]
 pub fn can_write(cluster: &Cluster) -> bool {
     cluster.state() == ClusterState::Ready && features::supports(cluster, features::DIRECT_WRITES)
 }
 
 impl Call {
     /// Whether the call reads or writes the source.
-    #[must_use]
     pub fn access(&self) -> Access {
         if matches!(self, Self::Stat | Self::List { .. } | Self::Read { .. }) { Access::Read } else { Access::Write }
     }
@@ -211,7 +205,6 @@ impl Call {
 
 /// The cluster that writes to the sources if the cluster that scans them cannot. The choice is deterministic, because
 /// all calls of an upload must reach the same agent, whichever hub passes them on.
-#[must_use]
 pub fn stand_in<'a>(dataset: &Dataset, clusters: &'a [Cluster]) -> Option<&'a Cluster> {
     let own = route::own_sources(dataset, &Default::default()).pop()?;
     let able = clusters.iter().filter(|cluster| can_write(cluster) && own.reached_by(&cluster.metadata.name));

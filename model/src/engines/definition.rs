@@ -66,7 +66,6 @@ pub struct Definition {
 
 impl Definition {
     /// Whether a field has an effect in Kubernetes, where components also have CPU and memory resources.
-    #[must_use]
     pub fn honours_in_pods(&self, field: &str) -> bool {
         match field.split('.').collect::<Vec<_>>()[..] {
             [part, "resources", "requests" | "limits", "cpu" | "memory"] => {

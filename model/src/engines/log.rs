@@ -6,13 +6,11 @@ use percent_encoding::percent_decode_str;
 
 /// The last line that is not part of a stack trace. If the log `is_cut`, its first line may begin inside a secret, and
 /// is skipped.
-#[must_use]
 pub fn last_line(log: &str, is_cut: bool) -> Option<&str> {
     log.lines().skip(is_cut.into()).filter(|line| line.starts_with(|c: char| !c.is_whitespace())).last()
 }
 
 /// Redacts every line of every secret in `text`. For a secret that is a URL, the password alone is redacted too.
-#[must_use]
 pub fn redact<'a>(text: String, secrets: impl Iterator<Item = &'a str>) -> String {
     let mut hidden = Vec::new();
     for line in secrets.flat_map(str::lines).map(str::trim) {

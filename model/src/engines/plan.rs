@@ -36,7 +36,6 @@ pub struct Node<'a> {
 
 impl Node<'_> {
     /// Whether this node runs components with this role.
-    #[must_use]
     pub fn runs(&self, role: Role) -> bool {
         let rank = self.topology.workers.iter().position(|worker| worker == self.name);
         match role {
@@ -47,13 +46,11 @@ impl Node<'_> {
     }
 
     /// Where the client mounts the dataset.
-    #[must_use]
     pub fn mount_point(&self) -> String {
         format!("{}/mount", self.directory)
     }
 
     /// The directory for cached data and metadata. It is replaced whenever its content becomes invalid.
-    #[must_use]
     pub fn cache(&self, work: &EngineWork) -> String {
         let mounts = work.mounts.iter();
         let mounts: Vec<_> =
@@ -109,7 +106,6 @@ pub struct Plan {
 
 impl Plan {
     /// A hash that changes whenever a component must restart. `salt` keeps the hash from revealing a weak secret.
-    #[must_use]
     pub fn revision(&self, component: &Component, salt: &str) -> String {
         short_hash(&serde_json::json!([salt, component.script, component.arguments, self.files]).to_string(), 16)
     }

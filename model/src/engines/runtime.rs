@@ -25,13 +25,11 @@ pub(super) const PROPRIETARY: [(&str, &str); 3] =
     [("JindoRuntime", "cache/jindo"), ("EFCRuntime", EFC), ("GooseFSRuntime", "cache/goosefs")];
 
 /// The definition behind an engine name such as `juicefs` or `thin/s3fs`.
-#[must_use]
 pub fn definition(engine: &str) -> Option<&'static Definition> {
     ENGINES.into_iter().find(|definition| engine.split('/').next() == Some(definition.name))
 }
 
 /// Whether the engine of this name serves objects through a socket, not files.
-#[must_use]
 pub fn holds_objects(engine: &str) -> bool {
     definition(engine).is_some_and(|definition| definition.access == Access::Socket)
 }
@@ -53,7 +51,6 @@ pub struct Runtime {
 
 impl Runtime {
     /// Reads a runtime of this kind.
-    #[must_use]
     pub fn new(kind: &str, name: &str, spec: &Value) -> Self {
         let settings = Settings::flatten(spec);
         let engine = match ENGINES.iter().find(|definition| definition.kind == kind) {
@@ -67,7 +64,6 @@ impl Runtime {
     }
 
     /// The runtime that a cluster registered with its Dataset, if an external engine serves it there.
-    #[must_use]
     pub fn registered(bound: &BoundRuntime, cluster: &str) -> Option<Self> {
         Some(Self {
             kind: bound.kind.clone()?,
@@ -81,7 +77,6 @@ impl Runtime {
 
     /// The status of this runtime on the hub, whose Dataset has the given status; null if it has no engine to report
     /// on.
-    #[must_use]
     pub fn status(&self, dataset: &DatasetStatus) -> Value {
         let condition = dataset.conditions.iter().find(|condition| condition.kind == CONDITION);
         let Some((condition, name)) = condition.zip(self.engine.as_ref()) else { return Value::Null };
@@ -93,7 +88,6 @@ impl Runtime {
 
     /// The readiness of this runtime on the hub. It is ready if its Dataset is ready, and its engine is ready in every
     /// cluster that runs it.
-    #[must_use]
     pub fn readiness(&self, dataset: Option<&Dataset>) -> Readiness {
         let of_dataset = dataset.and_then(|it| readiness::of(Dataset::INFO.kind, Server::Hub, &it.to_value().ok()?));
         let Some((of_dataset, status)) = of_dataset.zip(dataset.and_then(|dataset| dataset.status.as_ref())) else {
@@ -114,7 +108,6 @@ impl Runtime {
     }
 
     /// Why the native cache serves in place of an engine that is not enabled.
-    #[must_use]
     pub fn not_enabled(&self) -> String {
         let (kind, engine) = (&self.kind, self.engine.as_deref().unwrap_or(NATIVE));
         let template = engine.split_once('/').map(|(_, template)| template);

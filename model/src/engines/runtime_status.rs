@@ -5,7 +5,6 @@ use serde_json::{Map, Value, json};
 use crate::kinds::dataset::EngineStatus;
 
 /// The phases and counts of a runtime of this kind, whose engine runs in these clusters.
-#[must_use]
 pub fn runtime_status(kind: &str, engines: &[&EngineStatus]) -> Map<String, Value> {
     let sum = |count: fn(&EngineStatus) -> u32| engines.iter().copied().map(count).sum::<u32>();
     let waiting = engines.iter().find(|engine| !engine.ready);

@@ -17,7 +17,6 @@ const MAX_IGNORED: usize = 32;
 pub struct Settings(pub BTreeMap<String, String>);
 
 impl Settings {
-    #[must_use]
     pub fn flatten(spec: &Value) -> Self {
         let (mut flat, mut pending) = (BTreeMap::new(), vec![(String::new(), spec)]);
         while let Some((path, value)) = pending.pop() {
@@ -34,7 +33,6 @@ impl Settings {
     }
 
     /// Whether a field matches one of the patterns, which may begin or end with `*`.
-    #[must_use]
     pub fn matches(patterns: &[&str], field: &str) -> bool {
         patterns.iter().any(|pattern| match pattern.split_once('*') {
             Some((prefix, suffix)) => field.starts_with(prefix) && field.ends_with(suffix),
@@ -42,7 +40,6 @@ impl Settings {
         })
     }
 
-    #[must_use]
     pub fn get(&self, field: &str) -> Option<&str> {
         self.0.get(field).map(String::as_str)
     }
@@ -53,7 +50,6 @@ impl Settings {
     }
 
     /// The settings that have an effect.
-    #[must_use]
     pub fn honoured(&self, honours: impl Fn(&str) -> bool) -> Self {
         let mut kept = self.0.clone();
         kept.retain(|field, _| honours(&without_indexes(field)));
@@ -61,7 +57,6 @@ impl Settings {
     }
 
     /// The names of the fields that have no effect.
-    #[must_use]
     pub fn ignored(&self, honours: impl Fn(&str) -> bool) -> Vec<String> {
         let fields: BTreeSet<String> = self.0.keys().map(|field| without_indexes(field)).collect();
         fields.into_iter().filter(|field| !honours(field)).take(MAX_IGNORED).collect()

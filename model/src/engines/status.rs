@@ -57,7 +57,6 @@ pub struct Exits {
 
 impl Exits {
     /// Describes the latest exit. The text begins with its time, so that later ones sort higher.
-    #[must_use]
     pub fn describe(&self, engine: &str, node: &str) -> String {
         let Self { time, role, cause, .. } = self;
         let has_lost = super::runtime::holds_objects(engine) && *role != Role::Master;
@@ -87,27 +86,23 @@ impl EngineReport {
     }
 
     /// How often the components of all nodes have exited.
-    #[must_use]
     pub fn restarts(&self) -> u32 {
         self.nodes.iter().filter_map(|node| Some(node.exits.as_ref()?.count)).fold(0, u32::saturating_add)
     }
 
     /// Describes the latest exit on any node; empty if there was none.
-    #[must_use]
     pub fn last_exit(&self) -> String {
         let exits = self.nodes.iter().filter_map(|node| Some(node.exits.as_ref()?.describe(&self.engine, &node.node)));
         exits.max().unwrap_or_default()
     }
 
     /// The number of ready components with this role.
-    #[must_use]
     pub fn ready(&self, role: Role) -> u32 {
         let components = self.nodes.iter().flat_map(|node| &node.components);
         components.map(|component| u32::from(component.role == role && component.ready)).sum()
     }
 
     /// The number of workers that serve.
-    #[must_use]
     pub fn ready_workers(&self) -> u32 {
         let is_worker = |node: &&NodeReport| self.topology.iter().any(|topology| topology.workers.contains(&node.node));
         let workers = self.nodes.iter().filter(is_worker);
@@ -115,7 +110,6 @@ impl EngineReport {
     }
 
     /// What the engine is still waiting for before it serves as `work` asks; `None` if it is ready.
-    #[must_use]
     pub fn waiting_for(&self, work: &EngineWork) -> Option<String> {
         if self.problem.is_some() {
             return self.problem.clone();

@@ -15,7 +15,6 @@ pub struct Mismatch {
 }
 
 /// Describes the consequence when a dataset's engine is not used, for the reason `why`.
-#[must_use]
 pub fn fallback(dataset: &Dataset, why: &str) -> String {
     if dataset.spec.mounts.is_empty() {
         format!("the runtime is not used, because {why}")
@@ -44,7 +43,6 @@ impl Definition {
 }
 
 /// Checks whether a runtime's engine can mount the dataset. `all` are the dataset's stored runtimes.
-#[must_use]
 pub fn mismatch(dataset: &Dataset, runtime: &Runtime, all: &[Runtime]) -> Option<Mismatch> {
     let engine_of = |runtime: &Runtime| definition(runtime.engine.as_deref()?);
     let engine = engine_of(runtime)?;

@@ -59,7 +59,6 @@ const CONFIG: &str = "config/config.json";
 
 impl Template {
     /// Reads a ThinRuntimeProfile or CacheRuntimeClass. Returns it with its engine name, or `None` for other objects.
-    #[must_use]
     pub fn read(object: &Value) -> Option<(String, Self)> {
         let mut template = Self::default();
         let engine = match object["kind"].as_str()? {
@@ -103,7 +102,6 @@ fn probed_port(container: &Value) -> Option<u16> {
 
 /// Whether a ThinRuntime's mount program would show the dataset's only source at the root, while the native cache shows
 /// it in a directory with the source's name.
-#[must_use]
 pub fn mounts_at_root(dataset: &Dataset) -> bool {
     matches!(&dataset.spec.mounts[..], [only] if only.path.is_empty() && !only.tree_path().is_empty())
         && THIN.check_dataset(dataset).is_ok()
@@ -141,7 +139,6 @@ fn options(work: &EngineWork, template: &Template, role: Role) -> BTreeMap<Strin
 }
 
 /// The variables that Fluid's contract gives a component whose engine is in `directory`. None is secret.
-#[must_use]
 pub fn contract_env(work: &EngineWork, template: &Template, role: Role, directory: &str) -> Vec<(String, String)> {
     let (namespace, name, target) =
         (work.dataset.namespace.clone(), work.runtime.clone(), format!("{directory}/mount"));

@@ -21,7 +21,6 @@ pub enum Role {
 impl Role {
     pub const ALL: [Self; 3] = [Self::Master, Self::Worker, Self::Client];
 
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Master => "master",
@@ -49,7 +48,6 @@ pub struct Topology {
 
 impl Topology {
     /// The next workers. `eligible` is in order of preference; `may_return` is true for nodes that left only recently.
-    #[must_use]
     pub fn next_workers(&self, eligible: &[String], may_return: impl Fn(&str) -> bool, replicas: usize) -> Vec<String> {
         let kept = self.workers.iter().filter(|node| eligible.contains(node) || may_return(node));
         let new = eligible.iter().filter(|node| !self.workers.contains(node));

@@ -34,7 +34,6 @@ pub struct EngineWork {
 
 impl EngineWork {
     /// The number of workers. There is always one, so that the dataset can be scanned.
-    #[must_use]
     pub fn replicas(&self) -> u32 {
         let fields = ["replicas", "worker.replicas"].into_iter();
         fields.filter_map(|field| self.settings.get(field)?.parse().ok()).fold(1, u32::max)
@@ -42,20 +41,17 @@ impl EngineWork {
 
     /// The Kubernetes name of one of the engine's parts. It includes a hash because all engines of a cluster share a
     /// namespace, and is short because a Service's name is a DNS label.
-    #[must_use]
     pub fn component_name(&self, part: &str) -> String {
         let runtime: String = self.runtime.replace('.', "-").chars().take(32).collect();
         format!("{runtime}-{}-{part}", short_hash(&self.dataset.uid, 8))
     }
 
     /// Identifies this configuration, so that a report on an earlier configuration is not mistaken for readiness.
-    #[must_use]
     pub fn revision(&self) -> String {
         short_hash(&serde_json::json!(self.unconfined()).to_string(), 16)
     }
 
     /// The work without its folder limits, which the hub fills in after planning and which older agents do not know.
-    #[must_use]
     pub fn unconfined(&self) -> Self {
         let mut work = self.clone();
         work.mounts.iter_mut().for_each(|mount| mount.endpoint.folder_access = Default::default());
@@ -75,7 +71,6 @@ pub struct EngineMount {
 
 impl EngineMount {
     /// A dataset's mounts as written, with the shared options filled in.
-    #[must_use]
     pub fn of(dataset: &Dataset) -> Vec<Self> {
         let convert = |mount: Mount| {
             let secrets = mount.encrypt_options.iter().map(|option| {
@@ -101,7 +96,6 @@ impl EngineMount {
     }
 
     /// An engine's mount of a location that Fluvial can also read by itself.
-    #[must_use]
     pub fn native(endpoint: &Endpoint, read_only: bool) -> Self {
         Self { mount_point: endpoint.uri.to_string(), name: String::new(), read_only, endpoint: endpoint.clone() }
     }

@@ -183,7 +183,6 @@ fn restate(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write
 }
 
 /// The writes to the `profiles` of the namespace in which `manager` publishes. A profile gets one write at a time.
-#[must_use]
 pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let mut profiles: BTreeMap<&String, &Profile> = profiles.iter().map(|it| (&it.metadata.name, it)).collect();
@@ -230,7 +229,6 @@ pub struct Import<'a> {
 }
 
 /// The writes to the hub's `clusters`, given all `profiles` of the namespaces.
-#[must_use]
 pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> Plan {
     let mut plan = Plan::default();
     let is_chosen = |profile: &&Profile| {

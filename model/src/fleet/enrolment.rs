@@ -67,7 +67,6 @@ pub struct Decision {
 
 /// The join policy for one cluster of `issuer`. `segments` are the parts of the cluster's issuer URL that match a `*`
 /// in the issuer's pattern. Such a cluster can take only the name that is derived from its URL.
-#[must_use]
 pub fn issuer_policy(issuer: &ClusterIssuer, segments: &[&str]) -> JoinPolicy {
     let (mut policy, own) = (issuer.spec.policy.clone(), &issuer.metadata.name);
     if policy.names.is_empty() {
@@ -105,9 +104,6 @@ pub fn name(policy: &JoinPolicy, asked: &str, id: &str) -> Result<String, Refusa
 }
 
 /// Decides whether the applicant gets the name, and whether it must wait.
-///
-/// # Errors
-/// See [`Refusal`].
 pub fn decide(request: Request<'_>) -> Result<Decision, Refusal> {
     let Request { name, applicant, policy, is_expired, registered, cluster, was_removed } = request;
     let status = cluster.and_then(|cluster| cluster.status.as_ref());

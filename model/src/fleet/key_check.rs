@@ -33,7 +33,6 @@ pub enum Verdict {
 }
 
 /// Judges a hub's key. `admitted` counts the fleet's hubs, including those that do not run.
-#[must_use]
 pub fn judge(admitted: usize, peers: PeerAnswers, secrets: SecretCounts) -> Verdict {
     let holders = 1 + peers.same;
     let answered = holders + peers.different;

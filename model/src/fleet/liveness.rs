@@ -18,7 +18,6 @@ pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 ///
 /// Only a heartbeat improves the state. Silence counts only for the observed time, because a new leader does not yet
 /// know of the heartbeats that other hubs receive.
-#[must_use]
 pub fn state(previous: ClusterState, silence: Option<Duration>, listening: Duration) -> ClusterState {
     let unheard = silence.unwrap_or(Duration::MAX).min(listening);
     match (previous, silence) {

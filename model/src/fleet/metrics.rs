@@ -47,7 +47,6 @@ pub struct Scrape {
 
 impl Scrape {
     /// Starts a scrape with the metrics in [`families::COMMON`]. `proc_status` is the text of `/proc/self/status`.
-    #[must_use]
     pub fn of_process(started: Timestamp, certificate_expiry: Option<Timestamp>, proc_status: &str) -> Self {
         let mut scrape = Self::default();
         scrape.sample(&families::BUILD_INFO, &[env!("CARGO_PKG_VERSION")], 1);
@@ -101,7 +100,6 @@ impl Scrape {
         let _ = writeln!(self.text, "{name}{suffix}{pairs} {value}");
     }
 
-    #[must_use]
     pub fn into_text(self) -> String {
         self.text
     }

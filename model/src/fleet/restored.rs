@@ -46,7 +46,6 @@ pub fn repository(repository: &mut Value) {
 
 /// Prepares a restored assignment: the work continues, but without applying retention or taking over a claim. Returns
 /// `false` for a prune task, which must be dropped.
-#[must_use]
 pub fn assignment(work: &mut Value) -> bool {
     let work = if work["work"] == "paused" { &mut work["paused"] } else { work };
     if let Some(take_over) = work.pointer_mut("/guard/claim/1/take_over") {

@@ -65,13 +65,11 @@ pub struct Rotation {
 
 impl Rotation {
     /// Starts a rotation.
-    #[must_use]
     pub fn begin(former: String, next: String, certificates: String, now: Timestamp) -> Self {
         Self { phase: Phase::Distribute, former, next, certificates, began: now, settles_at: None, finish: None }
     }
 
     /// The id of the key that is used.
-    #[must_use]
     pub fn in_use(&self) -> &str {
         match self.phase {
             Phase::Distribute => &self.former,
@@ -81,7 +79,6 @@ impl Rotation {
 
     /// The rotation that rolls this one back; `None` if the new key is not in use yet, so that there is nothing to
     /// undo.
-    #[must_use]
     pub fn rollback(&self) -> Option<Self> {
         match self.phase {
             Phase::Distribute => None,
@@ -121,7 +118,6 @@ pub enum Step {
 
 /// Decides a rotation's next step. `hubs` has every hub of the fleet with its key report; `resealed` is whether all
 /// Secrets are encrypted with the new key.
-#[must_use]
 pub fn step(
     key: SharedKey,
     rotation: &Rotation,

@@ -181,7 +181,6 @@ pub(super) fn advice_on_sides(request: &LocationRequest, end: &End) -> Option<St
 }
 
 /// Whether the user gave an option for this side, as opposed to the environment. `option` is the native name.
-#[must_use]
 pub fn is_explicit(request: &LocationRequest, side: Side, option: &str) -> bool {
     Given::all(request).iter().filter(|given| given.is_for(side)).any(|given| {
         backends::ALL.iter().filter_map(|backend| given.native(backend.scheme)).any(|(name, _)| name == option)

@@ -27,7 +27,6 @@ pub enum Argument {
 }
 
 impl Argument {
-    #[must_use]
     pub fn location(&self) -> Option<&Location> {
         match self {
             Self::Name(_) => None,

@@ -48,7 +48,6 @@ impl Plan {
         }
     }
 
-    #[must_use]
     pub fn notes(&self) -> Vec<String> {
         self.notes.iter().map(|(_, text)| text.clone()).collect()
     }
@@ -106,7 +105,6 @@ impl Plan {
     }
 
     /// The notes that a person needs only on request. The servers matter when a place is used for the first time.
-    #[must_use]
     pub fn minor_notes(&self) -> Vec<String> {
         let is_repeat = self.notes.iter().all(|(topic, _)| *topic != Topic::Registration);
         let minor = if is_repeat { Topic::Server } else { Topic::Registration };

@@ -26,7 +26,6 @@ pub(super) fn parent(uri: &Uri) -> Option<Uri> {
 }
 
 /// The best name for a dataset or Storage at a location. All other candidates begin with it.
-#[must_use]
 pub fn first_name(uri: &Uri) -> String {
     const LONGEST: usize = 40;
     // A dataset's name is written to its copies, which may be public, so it must not be the name of a user.

@@ -62,7 +62,6 @@ pub fn rename_file(request: &LocationRequest, source: &mut Location, target: &Lo
 
 /// Whether an agent must try a location with the command's options. On a shared fleet it need not, if a dataset or a
 /// Storage with its own keys stands for the location. On one's own fleet, only the agent can tell the profile's server.
-#[must_use]
 pub fn needs_probe(inputs: &Inputs<'_>, location: &Location) -> bool {
     inputs.is_own_fleet
         || match location.end.side {
@@ -284,7 +283,6 @@ fn verification(inputs: &Inputs<'_>, location: &Location) -> Result<Plan, Refusa
 }
 
 /// Completes the command's DataMigrate with its dataset and Storages.
-#[must_use]
 pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -> DataMigrate {
     let dataset = plan.resolved.datasets.first().map(|dataset| dataset.metadata.name.clone()).unwrap_or_default();
     let meta = &mut operation.metadata;
@@ -311,14 +309,12 @@ pub fn operation(inputs: &Inputs<'_>, plan: &Plan, mut operation: DataMigrate) -
     operation
 }
 
-#[must_use]
 pub fn storage_references(plan: &Plan) -> Vec<StorageRef> {
     let storages = plan.resolved.storages.iter();
     storages.map(|(storage, path)| StorageRef { name: storage.metadata.name.clone(), path: path.clone() }).collect()
 }
 
 /// The follower or schedule that already does what `operation` would do.
-#[must_use]
 pub fn running_twin<'a>(inputs: &Inputs<'a>, plan: &Plan, operation: &DataMigrate) -> Option<&'a DataMigrate> {
     let name = &operation.metadata.name;
     let is_twin = |other: &&DataMigrate| {

@@ -60,7 +60,6 @@ pub fn endpoint<'a>(
 }
 
 /// A grant of exactly these endpoints on these clusters.
-#[must_use]
 pub fn grant(asker: &ObjectMeta, endpoints: &[Endpoint], access: Access, clusters: Vec<String>) -> IdentityGrantSpec {
     let location = |endpoint: &Endpoint| GrantedLocation {
         uri: endpoint.uri.to_string(),

@@ -8,7 +8,6 @@ use super::stored::{Stored, mirror_at};
 use crate::kinds::{Dataset, HomeState, MigrateMode};
 
 /// Whether it is worthwhile to find out the settings of these ends for [`is_repeat`].
-#[must_use]
 pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
     // Only an ordinary sync is worth this shortcut. Followers, schedules and take-overs are started once, and
     // `deleteForeign` depends on whether the source is one file, which only a probe can tell.
@@ -27,7 +26,6 @@ pub fn may_be_repeat(inputs: &Inputs<'_>, ends: &[End]) -> bool {
 
 /// Whether a dataset has exactly the source of a sync, and an intact copy at each of its targets, with the same options and
 /// keys. Only the folders among the locations have been probed.
-#[must_use]
 pub fn is_repeat(inputs: &Inputs<'_>) -> bool {
     let mut locations = inputs.sources.iter().chain(inputs.targets).filter_map(Argument::location);
     let are_usable = locations.all(|location| location.probed.problem.is_none() && !location.probed.is_file);

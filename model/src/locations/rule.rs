@@ -53,7 +53,6 @@ fn argument(location: &str) -> String {
 
 /// For each target that was tried with the command's keys and lies in a registered Storage: the directory in which that
 /// Storage keeps restore points.
-#[must_use]
 pub fn restore_point_areas(targets: &[Argument], resolved: &Resolved) -> Vec<Location> {
     let area = |target: &Location| {
         let (storage, _) = resolved.storages.iter().find(|(storage, path)| {
@@ -72,9 +71,6 @@ pub fn restore_point_areas(targets: &[Argument], resolved: &Resolved) -> Vec<Loc
 }
 
 /// Judges what an agent has found at one of the [`restore_point_areas`].
-///
-/// # Errors
-/// If it cannot be written.
 pub fn check_area(area: &Uri, probed: &Probed) -> Result<(), String> {
     let Some(why) = probed.problem.as_deref().or(probed.is_file.then_some("it is a file")) else { return Ok(()) };
     Err(format!(
@@ -90,7 +86,6 @@ pub struct NewCopy {
     pub sync: DataMigrateSpec,
 }
 
-#[must_use]
 pub fn new_copies(resolved: &Resolved) -> Vec<NewCopy> {
     let new_copy = |(storage, path): &(Storage, String)| {
         let uri = Uri::parse(&storage.spec.uri).ok()?.join(path).ok()?.to_string();

@@ -19,7 +19,6 @@ fn own_files() -> String {
 }
 
 /// The filter that a command asks for.
-#[must_use]
 pub fn asked_filter(request: &LocationRequest) -> SourceFilter {
     // The AWS CLI needs `--exclude '*'` before an `--include`. Here an include leaves out all else by itself.
     let is_needless = |pattern: &str| pattern == own_files() || (pattern == "*" && !request.include.is_empty());
@@ -69,7 +68,6 @@ fn has_wanted_filter(inputs: &Inputs<'_>, dataset: &Dataset) -> bool {
 }
 
 /// The dataset that would be registered for a location.
-#[must_use]
 pub fn new_dataset(request: &LocationRequest, caller: &ObjectMeta, name: &str, location: &Location) -> Dataset {
     let end = &location.end;
     let mount = Mount {

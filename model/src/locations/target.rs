@@ -16,7 +16,6 @@ use crate::kinds::{Dataset, Home, Storage, StorageSpec};
 use crate::uri::Uri;
 
 /// The Storage that would be registered at `root` for a location.
-#[must_use]
 pub fn new_storage(name: &str, root: &Uri, location: &Location) -> Storage {
     let spec = StorageSpec {
         uri: root.to_string(),

@@ -35,7 +35,6 @@ pub mod repository;
 pub mod restore;
 
 /// The endpoint of a repository, with its password among the secrets; `None` if its URI is invalid.
-#[must_use]
 pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
     let mut endpoint = route::storage_endpoint(&as_storage(repository, ""), Uri::parse(&repository.spec.uri).ok()?);
     let mut password: SecretKeySelector = repository.spec.password_secret_ref.clone();
@@ -48,7 +47,6 @@ pub fn endpoint(repository: &BackupRepository) -> Option<Endpoint> {
 
 /// The location that a repository occupies, for overlap checks. `None` if the repository was itself refused for an
 /// overlap.
-#[must_use]
 pub fn occupant(repository: &BackupRepository) -> Option<Occupant> {
     let mut conditions = repository.status.iter().flat_map(|status| &status.conditions);
     if conditions.any(|it| it.reason == Reason::Overlap.as_str()) {
@@ -147,7 +145,6 @@ pub struct Plan {
 }
 
 /// Decides the next state of a backup.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;

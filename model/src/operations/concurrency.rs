@@ -41,7 +41,6 @@ pub struct QueuedOperation<'a> {
 
 /// For each queued operation that cannot start yet, the reason, keyed by uid. Operations that can start are left out.
 /// `running` has one item per occupied slot, and `max` gives each resource's limit.
-#[must_use]
 pub fn queue_reasons<'a>(
     running: impl IntoIterator<Item = SlotPool<'a>>,
     mut queue: Vec<QueuedOperation<'a>>,

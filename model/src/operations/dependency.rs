@@ -20,7 +20,6 @@ pub const REFERENCE_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 
 /// If `planned` fails the operation only because an object is missing that may still be created, returns the operation
 /// with a waiting status instead.
-#[must_use]
 pub fn await_references<O: Operation>(current: &O, planned: &O, now: Timestamp) -> Option<O> {
     const REASONS: [Reason; 4] =
         [Reason::DatasetNotFound, Reason::StorageNotFound, Reason::RepositoryNotFound, Reason::ClusterNotFound];
@@ -46,7 +45,6 @@ pub struct Predecessor {
 }
 
 impl Predecessor {
-    #[must_use]
     pub fn of(operation: &impl Operation) -> Self {
         let message = operation.operation_status().map(|status| status.message.clone()).unwrap_or_default();
         Self { phase: operation.phase(), message, run_after: operation.run_after().cloned() }
@@ -69,7 +67,6 @@ pub enum DependencyState {
 }
 
 /// Decides whether the operation `own` may start. `find` looks up operations in its namespace.
-#[must_use]
 pub fn dependency_state(
     own: (OperationKind, &str),
     after: &RunAfter,

@@ -46,7 +46,6 @@ pub struct Plan {
 }
 
 /// Decides the next state.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let (flow, now) = (inputs.flow, inputs.now);
     let mut status = flow.status.clone().unwrap_or_default();

@@ -88,7 +88,6 @@ fn external_cache<'a>(dataset: &'a Dataset, cluster: &str) -> Option<&'a str> {
 }
 
 /// Decides the next state.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;

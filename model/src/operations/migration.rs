@@ -57,7 +57,6 @@ mod through;
 mod volume;
 
 /// Decides the next state.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut state = State::new(inputs);
     follow::observe(&mut state);

@@ -65,7 +65,6 @@ pub struct Plan {
 }
 
 /// Decides the next state.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.status.clone();
     if has_lost_dataset(&status) && !inputs.cancel {
@@ -162,7 +161,6 @@ fn problem(inputs: &Inputs<'_>) -> Option<Box<OperationProblem>> {
 }
 
 /// The status of a recurring operation whose dataset was deleted. It is no longer scheduled.
-#[must_use]
 pub fn without_dataset(status: &OperationStatus, why: &str, now: Timestamp) -> OperationStatus {
     let message = format!("no further runs are scheduled: {why}");
     if has_lost_dataset(status) && status.message == message {

@@ -10,7 +10,6 @@ use super::desired::{CacheWork, PinnedVersion};
 
 impl CacheWork {
     /// What the agent reports as claimed, if it has found that no pod uses the versions in `unused`.
-    #[must_use]
     pub fn claimed(&self, unused: &ClaimedVersions) -> ClaimedVersions {
         let is_claimed = |version: &&PinnedVersion| {
             let is_free = version.released && unused.pinned.contains(&version.number);
@@ -26,14 +25,12 @@ impl CacheWork {
     }
 
     /// The released versions that pods may still be using.
-    #[must_use]
     pub fn released_claims(&self) -> ClaimedVersions {
         let released = self.versions.iter().filter(|version| version.released && !version.references.is_empty());
         ClaimedVersions { current: self.released, pinned: released.map(|version| version.number).collect() }
     }
 
     /// Whether nothing in the cache is meant for new pods.
-    #[must_use]
     pub fn is_all_released(&self) -> bool {
         (self.released || self.only_pinned) && self.versions.iter().all(|version| version.released)
     }

@@ -52,19 +52,16 @@ use crate::uri::Uri;
 pub const JOB_MOUNTS: &str = "/run/fluvial/processes";
 
 /// The key prefix of one cluster's assignments.
-#[must_use]
 pub fn assignments_prefix(cluster: &str) -> String {
     format!("{ASSIGNMENTS}{cluster}/")
 }
 
 /// The key of one assignment.
-#[must_use]
 pub fn assignment_key(cluster: &str, id: &str) -> String {
     format!("{ASSIGNMENTS}{cluster}/{id}")
 }
 
 /// Cluster and id of an assignment's key.
-#[must_use]
 pub fn split_assignment_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(ASSIGNMENTS)?.split_once('/')
 }
@@ -198,7 +195,6 @@ pub struct CacheWork {
 
 impl CacheWork {
     /// Identifies [`Self::paths`] in reports, which are frequent and must stay small.
-    #[must_use]
     pub fn paths_digest(&self) -> String {
         let mut paths = self.paths.join("\0");
         for version in self.versions.iter().filter(|version| !version.on_demand && version.root != self.root) {
@@ -223,7 +219,6 @@ impl CacheWork {
     }
 
     /// The version that pods may mount as `NAME@reference`.
-    #[must_use]
     pub fn version(&self, reference: &str) -> Option<&PinnedVersion> {
         self.versions.iter().find(|version| version.references.iter().any(|known| known == reference))
     }
@@ -428,13 +423,11 @@ pub enum Work {
 
 impl Work {
     /// The underlying work, whether paused or not.
-    #[must_use]
     pub fn underlying(&self) -> &Self {
         if let Self::Paused(work) = self { &work.paused } else { self }
     }
 
     /// The uid of the operation that this work belongs to, if any.
-    #[must_use]
     pub fn operation(&self) -> Option<&str> {
         match self.underlying() {
             Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => Some(&w.operation),
@@ -458,7 +451,6 @@ impl Work {
     }
 
     /// The id of the assignment: one for each piece of work.
-    #[must_use]
     pub fn id(&self) -> String {
         match self {
             Self::Scan(w) => format!("scan/{}/{}/{}", w.dataset.namespace, w.dataset.name, w.dataset.uid),
@@ -498,7 +490,6 @@ impl Work {
     }
 
     /// The dataset that the work is for.
-    #[must_use]
     pub fn dataset(&self) -> &DatasetKey {
         match self {
             Self::Scan(w) => &w.dataset,
@@ -523,7 +514,6 @@ impl Work {
     }
 
     /// The sources of a dataset that the work reads, unless another agent reads them for it.
-    #[must_use]
     pub fn sources(&self) -> &[Endpoint] {
         match self.underlying() {
             Self::Scan(w) => &w.sources,
@@ -549,7 +539,6 @@ impl Work {
     }
 
     /// The area of kept files that the work uses in addition to its target.
-    #[must_use]
     pub fn target_area(&self) -> Option<&Uri> {
         match self.underlying() {
             Self::Migrate(w) => w.keep().map(|keep| &keep.area),
@@ -560,7 +549,6 @@ impl Work {
     }
 
     /// What the work must check before it changes its target.
-    #[must_use]
     pub fn preconditions(&self) -> Option<&Preconditions> {
         match self.underlying() {
             Self::Migrate(w) | Self::Restore(RestoreWork { copy: w, .. }) => w.preconditions.as_deref(),
@@ -573,7 +561,6 @@ impl Work {
     }
 
     /// What the work must check before it lists the folders among its [`Self::sources`].
-    #[must_use]
     pub fn folders(&self) -> Option<&FolderCheck> {
         match self {
             Self::Scan(w) => Some(&w.folders),

@@ -152,7 +152,6 @@ const SUPPORTED: &[&str] = &[
 ];
 
 /// The features that an agent needs for this work.
-#[must_use]
 pub fn needed(work: &Work) -> Vec<String> {
     let mut features = BTreeSet::from_iter(needed_to_read(work.sources()));
     // An agent cannot parse work with an unknown scheme, even if another agent is to open it.
@@ -275,7 +274,6 @@ fn hides_files(write_targets: &[Endpoint]) -> bool {
 }
 
 /// The features that an agent needs to read a dataset from these sources.
-#[must_use]
 pub fn needed_to_read(sources: &[Endpoint]) -> Vec<String> {
     let nested = Endpoint::are_nested(sources.iter()).then_some(NESTED_SOURCES);
     let filtered = sources.iter().any(|source| !source.filter.is_empty()).then_some(SOURCE_FILTERS);
@@ -308,20 +306,17 @@ pub(crate) fn reads_area(sources: &[Endpoint]) -> bool {
 }
 
 /// The features of this build, as an agent reports them.
-#[must_use]
 pub fn supported() -> Vec<String> {
     let schemes = backends::ALL.iter().filter_map(|backend| backend.feature);
     SUPPORTED.iter().copied().chain(schemes).map(str::to_owned).collect()
 }
 
 /// Whether the cluster's agent has reported this feature.
-#[must_use]
 pub fn supports(cluster: &Cluster, feature: &str) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.features.iter().any(|known| known == feature))
 }
 
 /// Why `agent`, which has the features `offered`, cannot be given work; `None` if it can.
-#[must_use]
 pub fn too_old(agent: impl std::fmt::Display, offered: &[impl AsRef<str>], needed: &[String]) -> Option<String> {
     let is_missing = |feature: &&str| !offered.iter().any(|known| known.as_ref() == *feature);
     let missing: Vec<&str> = needed.iter().map(String::as_str).filter(is_missing).collect();
@@ -331,7 +326,6 @@ pub fn too_old(agent: impl std::fmt::Display, offered: &[impl AsRef<str>], neede
 
 /// Like [`too_old`], for a cluster's agent. `None` also for an agent that has never connected, because its features are
 /// unknown.
-#[must_use]
 pub fn cluster_too_old(cluster: &Cluster, needed: &[String]) -> Option<String> {
     let status = cluster.status.as_ref().filter(|status| !status.agent_version.is_empty())?;
     let (name, version) = (&cluster.metadata.name, &status.agent_version);

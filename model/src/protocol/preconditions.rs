@@ -61,7 +61,6 @@ pub struct FolderCheck {
 }
 
 impl FolderCheck {
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.known.is_empty()
     }

@@ -33,19 +33,16 @@ use crate::transfer::{Changes, Limit, PassTimes, Traffic};
 pub const REPORTS: &str = "/reports/";
 
 /// The key prefix of one cluster's reports.
-#[must_use]
 pub fn reports_prefix(cluster: &str) -> String {
     format!("{REPORTS}{cluster}/")
 }
 
 /// The key of one report.
-#[must_use]
 pub fn report_key(cluster: &str, id: &str) -> String {
     format!("{REPORTS}{cluster}/{id}")
 }
 
 /// Cluster and assignment id of a report's key.
-#[must_use]
 pub fn split_report_key(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(REPORTS)?.split_once('/')
 }
@@ -137,7 +134,6 @@ pub struct LeaveReport {
 ///
 /// Placed data is cached on every node, and on-demand data on each node that reads it, so the cluster holds at least as
 /// much as its fullest node; the workers of a distributed engine add up. The phase is that of the least advanced node.
-#[must_use]
 pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>) -> CacheReport {
     let mut merged = own;
     for other in others.filter(|other| other.phase == CachePhase::Failed || !other.root.is_empty()) {
@@ -180,7 +176,6 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
 }
 
 /// Merges the nodes' load reports: progress is summed, and the phase is that of the least advanced node.
-#[must_use]
 pub fn merge_loads(root: &str, reported: &[LoadReport]) -> LoadReport {
     let sum = |of: fn(&Progress) -> u64| reported.iter().map(|load| of(&load.progress)).sum();
     let progress = Progress {
@@ -332,7 +327,6 @@ pub struct PassResult {
 
 impl PassResult {
     /// The account of the pass. Older agents send none, so theirs is made from their counts and their report.
-    #[must_use]
     pub fn account(&self) -> Account {
         self.account.unwrap_or_else(|| {
             let mut account = Account::of_report(self.changes.at_source(), &self.files);
@@ -378,7 +372,6 @@ pub struct KeepReport {
 
 impl MigrateReport {
     /// The report of a copy that is not done.
-    #[must_use]
     pub const fn unfinished(phase: MigratePhase, progress: Progress, problem: Option<Problem>) -> Self {
         Self {
             phase,
@@ -394,7 +387,6 @@ impl MigrateReport {
     }
 
     /// Whether the copy was made on another server than the one that `target` names.
-    #[must_use]
     pub fn is_elsewhere(&self, target: &Endpoint) -> bool {
         self.endpoint.as_ref().is_some_and(|written| written != target.server())
     }
@@ -460,7 +452,6 @@ pub struct BackupReport {
 
 impl BackupReport {
     /// The report of a backup that has written its snapshot.
-    #[must_use]
     pub fn finished(progress: Progress, written: WrittenSnapshot) -> Self {
         let Some(files) = written.files.as_ref().filter(|files| files.failed > 0) else {
             return Self { progress, written: Some(written), ..Self::default() };
@@ -605,7 +596,6 @@ pub struct AgentReport {
 
 impl AgentReport {
     /// Whether the agent has one of the [`crate::protocol::features`].
-    #[must_use]
     pub fn supports(&self, feature: &str) -> bool {
         self.features.iter().any(|known| known == feature)
     }

@@ -28,7 +28,6 @@ pub struct Pace {
 
 impl Pace {
     /// The seconds to wait after `quiet_seconds` without a change. By default each pause is twice the one before.
-    #[must_use]
     pub fn pause(self, quiet_seconds: u64) -> u64 {
         let least = self.pass_seconds.saturating_mul(5).clamp(MIN_PAUSE, MAX_PAUSE);
         let doubled = least << (quiet_seconds.min(2 * MAX_PAUSE) / least + 1).ilog2();
@@ -36,7 +35,6 @@ impl Pace {
     }
 
     /// How long a poll may take before it counts as failed.
-    #[must_use]
     pub fn time_limit(self, quiet_seconds: u64) -> u64 {
         tolerance(self.pause(quiet_seconds)) + 2 * self.pass_seconds
     }

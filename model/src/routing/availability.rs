@@ -39,7 +39,6 @@ pub enum HealthChecker<'a> {
 
 /// Chooses the agent for a Storage's health check: the Storage's own agent or, for a bucket whose cluster is not Ready,
 /// another agent that reaches the bucket.
-#[must_use]
 pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, Cluster>) -> HealthChecker<'a> {
     let (own, endpoint) = (&storage.spec.cluster, sites::endpoint_of(storage));
     let can_check = |cluster: &Cluster| {
@@ -68,7 +67,6 @@ pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, C
 
 /// Whether most Storages have no connected agent. It is then more likely that the hub is cut off than that the Storages
 /// have failed.
-#[must_use]
 pub fn is_cut_off(storages: &BTreeMap<String, Storage>) -> bool {
     let unseen =
         storages.values().filter_map(Storage::outage).filter(|outage| outage.reason == Reason::NoAgent).count();
@@ -107,7 +105,6 @@ pub fn record_health_check(dataset: &mut Dataset, storage: &str, uri: &str, is_t
 }
 
 /// Whether a copy's `seenTime` is old enough to be updated.
-#[must_use]
 pub fn is_stale(seen: Timestamp, now: Timestamp) -> bool {
     now.duration_since(seen).abs() > SEEN_PRECISION
 }

@@ -33,7 +33,6 @@ pub struct Transfer {
 
 impl Transfer {
     /// The transfer of a migration, if it is executing.
-    #[must_use]
     pub fn of(operation: &DataMigrate) -> Option<Self> {
         if operation.fans_out() {
             return None;
@@ -94,7 +93,6 @@ pub fn links_on<'a>(
 }
 
 /// The reason why a route is blocked at `now`, if one of its Links is closed.
-#[must_use]
 pub fn closed(
     links: &BTreeMap<String, Link>,
     clusters: &BTreeMap<String, Cluster>,
@@ -109,7 +107,6 @@ pub fn closed(
 }
 
 /// The rate limit of each transfer at `now`, in bytes per second and in input order; `None` if no Link has a cap.
-#[must_use]
 pub fn shares(
     links: &BTreeMap<String, Link>,
     clusters: &BTreeMap<String, Cluster>,
@@ -138,7 +135,6 @@ pub fn shares(
 
 /// The rate after a lease expires: a tenth, but at least [`FLOOR`] and at most the original rate. A disconnected agent
 /// thus takes little bandwidth from others and still finishes.
-#[must_use]
 pub fn expired_rate(share: u64) -> u64 {
     (share / 10).max(FLOOR).min(share)
 }
@@ -153,7 +149,6 @@ pub struct Forecast {
 }
 
 /// Estimates the minimum duration of a route from the Links' caps.
-#[must_use]
 #[allow(clippy::cast_precision_loss, reason = "figures for people")]
 pub fn forecast(links: &BTreeMap<String, Link>, clusters: &BTreeMap<String, Cluster>, legs: &[Leg]) -> Forecast {
     let mut loads = BTreeMap::new();

@@ -13,7 +13,6 @@ pub const MAX_FALLBACKS: usize = 3;
 
 /// The places among `sources` that the agent of `cluster` can read instead of `first`, nearest first. If there are too
 /// many, places in different clusters are preferred, because one outage may affect all places of a cluster.
-#[must_use]
 pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fallback> {
     if !features::supports(cluster, features::READ_FALLBACKS) {
         return Vec::new();

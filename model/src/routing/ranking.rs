@@ -66,7 +66,6 @@ pub struct Candidate {
 }
 
 /// All clusters, the best first.
-#[must_use]
 pub fn rank(inputs: &Inputs<'_>) -> Vec<Candidate> {
     // Select all eligible clusters: no count, and no previous selection.
     let choice = ClusterChoice { count: None, ..inputs.choice.clone() };

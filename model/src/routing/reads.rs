@@ -38,7 +38,6 @@ pub struct DatasetVersion {
 
 impl DatasetVersion {
     /// Version `root` as read from `source`.
-    #[must_use]
     pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
         let (meta, rewrites) = (&dataset.metadata, rewrites(dataset, root));
         let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
@@ -53,14 +52,12 @@ impl DatasetVersion {
     }
 
     /// Whether the file `found` at the source is still the `recorded` one.
-    #[must_use]
     pub fn matches(&self, recorded: &File, found: &File) -> bool {
         recorded.size == found.size && (!self.check_mtime || recorded.mtime_ns == found.mtime_ns)
     }
 }
 
 /// A version's count of rewrites, which [`http::etag`] needs for the version's files.
-#[must_use]
 pub fn rewrites(dataset: &Dataset, root: Root) -> Option<u32> {
     dataset.status.as_ref()?.version_of(&root.to_string())?.rewrites
 }
@@ -79,7 +76,6 @@ pub struct ReadEndpoint {
 
 impl ReadEndpoint {
     /// Whether the URL only works on the agent's own machine.
-    #[must_use]
     pub fn is_loopback(&self) -> bool {
         Url::parse(&self.url).is_ok_and(|url| match url.host() {
             Some(Host::Ipv4(address)) => address.is_loopback(),
@@ -124,7 +120,6 @@ pub fn manifest(status: &DatasetStatus, reference: &str, now: Timestamp) -> Resu
 }
 
 /// The error message for a version that no source or copy holds.
-#[must_use]
 pub fn no_copy_left(dataset: &Dataset, root: &str) -> String {
     match dataset.status.as_ref().and_then(|status| status.version_of(root)) {
         Some(version) => version_gone(dataset, version),
@@ -163,7 +158,6 @@ fn gone(dataset: &Dataset, version: &str) -> String {
 
 /// The places from which a version can be read. The dataset's own sources are assumed to hold the current and the last
 /// scanned version. If no place is usable, damaged copies are put first, so that their intact files can still be read.
-#[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let Some(status) = &dataset.status else { return Vec::new() };
     let root = root.to_string();
@@ -191,7 +185,6 @@ fn is_usable(status: &DatasetStatus, source: &Source) -> bool {
 
 /// Like [`sources`], but if none of them is usable, the complete caches of the version come first. Caches themselves
 /// find each other by [`super::cache_routes`].
-#[must_use]
 pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let mut sources = sources(dataset, storages, root);
     if let Some(status) = &dataset.status
@@ -214,7 +207,6 @@ pub fn sources_or_caches(dataset: &Dataset, storages: &BTreeMap<String, Storage>
 
 /// Like [`sources_or_caches`], for reads of single files. If no place has the whole version, the sources still have those
 /// of its files whose size and time are unchanged, which each read checks.
-#[must_use]
 pub fn sources_of_files(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let whole = sources_or_caches(dataset, storages, root);
     let Some(status) = dataset.status.as_ref().filter(|_| whole.is_empty()) else { return whole };
@@ -225,7 +217,6 @@ pub fn sources_of_files(dataset: &Dataset, storages: &BTreeMap<String, Storage>,
 }
 
 /// Whether a snapshot is of this dataset, and not of a deleted one that had its name.
-#[must_use]
 pub fn is_snapshot_of(snapshot: &SnapshotInfo, dataset: &Dataset) -> bool {
     let meta = &dataset.metadata;
     snapshot.dataset.split_once('/') == Some((&meta.namespace, &meta.name))
@@ -236,7 +227,6 @@ pub fn is_snapshot_of(snapshot: &SnapshotInfo, dataset: &Dataset) -> bool {
 /// identity that the source needs; it is in the preferred cluster; it is Ready; it runs on the client's machine; it has
 /// the fullest cache; the source is early in `sources`; the source is in the agent's own cluster. `caches` has the
 /// cached bytes by cluster.
-#[must_use]
 pub fn candidates(
     sources: &[Source],
     clusters: &[Cluster],

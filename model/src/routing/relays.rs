@@ -60,7 +60,6 @@ impl Path {
     }
 
     /// The reader's half of the path.
-    #[must_use]
     pub fn relay(&self) -> Relay {
         Relay {
             cluster: self.owner.clone(),
@@ -76,7 +75,6 @@ impl Path {
     }
 
     /// Whether the bytes are expected to pass through a hub.
-    #[must_use]
     pub fn uses_hub(&self) -> bool {
         self.through_hub && (!self.has_address() || self.direct_failure.is_some())
     }
@@ -95,7 +93,6 @@ impl Path {
     }
 
     /// How the agents are connected, and how to get a faster route. It begins with `directly` or `through a hub`.
-    #[must_use]
     pub fn describe(&self) -> String {
         if !self.uses_hub() {
             let addresses = [&self.address, &self.peer_address].into_iter().filter(|it| !it.is_empty());
@@ -166,7 +163,6 @@ pub struct RouteFinding {
 }
 
 /// The routes of a cluster that are not direct. `is_alone` says that the fleet has no other cluster.
-#[must_use]
 pub fn findings(status: &ClusterStatus, is_alone: bool) -> Vec<RouteFinding> {
     let finding = |is_fault, problem| RouteFinding { is_fault, problem, advice: EXPOSE };
     let hub = status.hub_relay.as_ref().map(|hub| through_a_hub(hub.bytes_per_second));

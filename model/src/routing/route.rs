@@ -48,7 +48,6 @@ pub struct Source {
 
 impl Source {
     /// Whether the agent of `cluster` can reach this source.
-    #[must_use]
     pub fn reached_by(&self, cluster: &str) -> bool {
         let open = |e: &Endpoint| {
             let kept_elsewhere = |owner: &str| !owner.is_empty() && owner != cluster;
@@ -80,7 +79,6 @@ impl Source {
 
 /// Leaves out the sources that need a cloud identity which the cluster does not lend. If the cluster could then read
 /// nothing, all sources are returned, so that the user sees the refusal with its advice.
-#[must_use]
 pub fn lent_to<'a>(sources: &'a [Source], cluster: Option<&Cluster>) -> Cow<'a, [Source]> {
     let Some(cluster) = cluster else { return sources.into() };
     let is_lent = |source: &&Source| source.identity_refusal(cluster).is_none();
@@ -92,13 +90,11 @@ pub fn lent_to<'a>(sources: &'a [Source], cluster: Option<&Cluster>) -> Cow<'a, 
 }
 
 /// The refusal, if every source that a cluster reaches needs a cloud identity that the cluster does not lend.
-#[must_use]
 pub fn lacks_identity(sources: &[Source], cluster: &Cluster) -> Option<String> {
     nearest(&lent_to(sources, Some(cluster)), &cluster.metadata.name)?.identity_refusal(cluster)
 }
 
 /// A copy as a source, whatever its state and version.
-#[must_use]
 pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<Source> {
     let storage = storages.get(&home.storage)?;
     Some(Source {
@@ -115,7 +111,6 @@ pub fn home_source(home: &Home, storages: &BTreeMap<String, Storage>) -> Option<
 /// Like [`sources`], for an operation that reads all files. If the last scan succeeded, the dataset's own sources come
 /// before mirrors, which may change during the operation. If that scan found unreadable entries, copies are left out,
 /// because no copy accounts for those entries.
-#[must_use]
 pub fn sources_to_copy(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let mut found = sources(dataset, storages);
     if let Some(status) = dataset.status.as_ref().filter(|status| status.is_scanned()) {
@@ -136,7 +131,6 @@ pub(crate) fn prefer_objects(sources: &mut [Source], target: &Uri) {
 
 /// All places from which the current version can be read: the copies that hold it, then the dataset's own sources. The
 /// own sources are left out if the dataset is rolled back to a version that they no longer have.
-#[must_use]
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
     let Some(status) = &dataset.status else { return own_sources(dataset, storages) };
     let mut found = status.root.as_ref().map(|root| copies(status, storages, root, false)).unwrap_or_default();
@@ -231,7 +225,6 @@ pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage
 }
 
 /// A running operation's endpoint with the options and Secrets that its Storage has now.
-#[must_use]
 pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoint {
     let holds = |storage: &&Storage| Uri::parse(&storage.spec.uri).is_ok_and(|base| base.contains(&target.uri));
     storage.filter(holds).map_or_else(|| target.clone(), |storage| storage_endpoint(storage, target.uri.clone()))
@@ -239,7 +232,6 @@ pub fn refreshed_target(target: &Endpoint, storage: Option<&Storage>) -> Endpoin
 
 /// A running operation's sources with the options and Secrets that they have now. `None` if they are no longer the
 /// dataset's own sources or one of its copies.
-#[must_use]
 pub fn refreshed_sources(
     known: &[Endpoint],
     dataset: &Dataset,
@@ -260,7 +252,6 @@ pub fn refreshed_sources(
 /// Whether a server-side copy is possible: the source is in the target's object store and region.
 /// `Some(true)` if the credentials are also the same; `Some(false)` if they are in different Secrets, whose values only
 /// the agent can compare. The agent also detects whether the store supports it.
-#[must_use]
 pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
     let [from] = source.endpoints.as_slice() else { return None };
     let is_plain = |it: &Endpoint| it.uri.is_object_store() && it.path.is_empty();
@@ -273,7 +264,6 @@ pub fn server_side(source: &Source, target: &Endpoint) -> Option<bool> {
 }
 
 /// The clusters of the Storages that contain any of these local endpoints.
-#[must_use]
 pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> BTreeSet<String> {
     let holds = |storage: &&Storage| {
         let base = Uri::parse(&storage.spec.uri);
@@ -284,7 +274,6 @@ pub fn owners(endpoints: &[Endpoint], storages: &BTreeMap<String, Storage>) -> B
 
 /// The best source for `cluster`: one in the cluster itself, then any reachable one (copies before the dataset's own
 /// sources), then a possibly shared file system. Among the reachable sources, those with an outage come last.
-#[must_use]
 pub fn nearest<'a>(sources: &'a [Source], cluster: &str) -> Option<&'a Source> {
     let reachable = sources.iter().filter(|s| s.reached_by(cluster));
     let best = reachable.min_by_key(|s| (s.has_outage, s.cluster.as_deref() != Some(cluster)));
@@ -632,7 +621,6 @@ pub fn via_nearest_agent(
 }
 
 /// Whether a cluster can be given work.
-#[must_use]
 pub fn is_available(cluster: &Cluster) -> bool {
     let leaving = cluster.metadata.deletion_timestamp.is_some();
     !leaving && matches!(cluster.state(), ClusterState::Ready | ClusterState::Suspect)

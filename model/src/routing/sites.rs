@@ -17,7 +17,6 @@ pub(crate) fn endpoint_of(storage: &Storage) -> Option<Endpoint> {
 }
 
 /// The cloud and region that a Storage declares, or that follow from its address.
-#[must_use]
 pub fn of_storage(storage: &Storage) -> Option<Site> {
     let site = Site::in_cloud(&storage.spec.cloud, &storage.spec.region).or(&of_address(&endpoint_of(storage)?));
     (site != Site::default()).then_some(site)

@@ -8,7 +8,6 @@ use crate::kinds::Dataset;
 use crate::registration::{self, ORIGIN};
 
 /// Why no cluster may open the dataset's sources. `None` if they can be opened.
-#[must_use]
 pub fn refusal(dataset: &Dataset) -> Option<String> {
     if registration::cluster_of(dataset).is_some() || dataset.cutover().is_some() {
         return None;

@@ -72,7 +72,6 @@ fn known(dataset: &Dataset) -> Vec<&SourceFolder> {
 }
 
 /// Whether two clusters' agents see the same folders.
-#[must_use]
 pub fn share_machine(one: &str, other: &str, clusters: &BTreeMap<String, Cluster>) -> bool {
     let machine = |name: &str| clusters.get(name).and_then(Cluster::machine);
     one == other || machine(one).is_some_and(|it| machine(other) == Some(it))
@@ -133,7 +132,6 @@ pub struct Found<'a> {
 }
 
 /// Why the folder that an agent has found is not the folder that was recorded. `None` if it is accepted.
-#[must_use]
 pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> Option<String> {
     let (SourceFolder { uri, cluster, mount_point, file_system, .. }, now) = (known, found.folder);
     if now.place.is_none() || now.place == known.place {

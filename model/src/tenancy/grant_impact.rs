@@ -49,7 +49,6 @@ pub struct ImpactAnalysis {
 }
 
 impl ImpactAnalysis {
-    #[must_use]
     pub fn new(before: Grants, deleted: &str, storages: Vec<Storage>, repositories: Vec<BackupRepository>) -> Self {
         let after = before.without(deleted);
         Self { before, after, storages, repositories, losses: BTreeMap::new(), bound: BTreeSet::new() }
@@ -127,7 +126,6 @@ impl ImpactAnalysis {
 
     /// The impact on each namespace. A namespace that has no other grant and needs none is left out, because it loses
     /// nothing.
-    #[must_use]
     pub fn finish(mut self) -> Vec<Impact> {
         self.losses.retain(|name, _| self.bound.contains(name) || self.after.of(name).next().is_some());
         let impact = |(namespace, Losses { needs, objects, more }): (String, Losses)| Impact {

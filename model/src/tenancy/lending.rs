@@ -48,7 +48,6 @@ pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
 }
 
 /// The work with each endpoint marked with what `cluster` lends to it.
-#[must_use]
 pub fn for_cluster<'a>(loans: &Loans, cluster: &str, work: &'a Work) -> Cow<'a, Work> {
     let mut work = Cow::Borrowed(work);
     if work.endpoints().chain(work.fallback_endpoints()).any(|endpoint| endpoint.identity.is_some()) {
@@ -111,7 +110,6 @@ pub fn attach(loans: &Arc<Loans>, cluster: &mut Cluster) {
 }
 
 /// Why the agent of a cluster would not be allowed to open these endpoints. `None` also if no loans were [`attach`]ed.
-#[must_use]
 pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> Option<String> {
     let (name, loans) = (&cluster.metadata.name, cluster.status.as_ref()?.loans.as_ref()?);
     endpoints.iter().find_map(|endpoint| {
@@ -121,13 +119,11 @@ pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> 
 }
 
 /// Why a cluster may not run a user's job or engine for this namespace. `None` also if no loans were [`attach`]ed.
-#[must_use]
 pub fn program_refusal(cluster: &Cluster, namespace: &str) -> Option<String> {
     cluster.status.as_ref()?.loans.as_ref()?.program_refusal(&cluster.metadata.name, namespace)
 }
 
 /// Like [`refusal_in`], for the cluster with this name.
-#[must_use]
 pub fn refusal(
     clusters: &BTreeMap<String, Cluster>,
     cluster: &str,

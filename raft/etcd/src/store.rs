@@ -117,7 +117,6 @@ impl EtcdStore {
     }
 
     /// The live hubs that this hub knows of. All are listed as voters, although etcd does the voting.
-    #[must_use]
     pub fn members(&self) -> Vec<Member> {
         let meta = self.inner.meta.borrow();
         let leader = meta.leader.map(|leader| leader.id);
@@ -131,9 +130,6 @@ impl EtcdStore {
     }
 
     /// Removes a hub permanently: it loses any leadership and cannot register again.
-    ///
-    /// # Errors
-    /// If etcd does not answer.
     pub async fn remove_member(&self, id: u64) -> Result<(), StoreError> {
         let (keys, leader) = (&self.inner.keys, self.inner.meta.borrow().leader);
         let success = vec![put(keys.removed(id), "", 0), delete(keys.hub(id))];
@@ -154,25 +150,21 @@ impl EtcdStore {
     }
 
     /// The catalog's file, for read-only connections. It changes with [`Self::catalog_generation`].
-    #[must_use]
     pub fn catalog_path(&self) -> PathBuf {
         self.inner.replica.path()
     }
 
     /// Increases when the catalog file is replaced; existing connections must then be reopened.
-    #[must_use]
     pub fn catalog_generation(&self) -> u64 {
         self.inner.replica.generation()
     }
 
     /// Subscribes to the failure state.
-    #[must_use]
     pub fn failures(&self) -> watch::Receiver<Option<Failure>> {
         self.inner.replica.failures()
     }
 
     /// Whether no disk write is in progress.
-    #[must_use]
     pub fn disk_is_idle(&self) -> bool {
         self.inner.replica.disk_is_idle()
     }

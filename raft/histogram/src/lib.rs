@@ -44,7 +44,6 @@ fn lower_bound(bucket: usize) -> u64 {
 
 impl<T> Histogram<T> {
     /// An empty histogram.
-    #[must_use]
     pub fn new() -> Self {
         Self { counts: Box::new([0; BUCKETS]), of: PhantomData }
     }
@@ -61,13 +60,11 @@ impl<T> Histogram<T> {
     }
 
     /// The number of recorded values.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
     /// The lower bound of the bucket containing the quantile `part` (0 to 1); 0 if empty.
-    #[must_use]
     #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a figure")]
     pub fn percentile(&self, part: f64) -> u64 {
         let wanted = (self.total() as f64 * part).ceil().max(1.0) as u64;
@@ -80,7 +77,6 @@ impl<T> Histogram<T> {
     }
 
     /// The common percentiles.
-    #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total(),
@@ -137,7 +133,6 @@ pub struct AsciiChart {
 
 impl AsciiChart {
     /// An empty chart.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }

@@ -36,7 +36,6 @@ pub struct Agent {
 }
 
 impl Agent {
-    #[must_use]
     pub fn new(cluster: &str) -> Self {
         Self { promises: Arc::new(Mutex::new(Promises::new(cluster))), started: Started::default() }
     }
@@ -67,7 +66,6 @@ impl Agent {
     }
 
     /// The agent's ledger once the agent has started, or the reason why it could not start.
-    #[must_use]
     pub fn ledger(&self) -> Option<Result<Ledger, String>> {
         self.started.locked().clone()
     }

@@ -27,7 +27,6 @@ const DATASETS: u64 = 5;
 pub const SECRET: (&str, &str) = ("opens", "word");
 
 /// The assignment that caches a version of a dataset in a cluster.
-#[must_use]
 pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
     let (name, key) = SECRET;
     let secret =
@@ -57,7 +56,6 @@ pub fn work(cluster: &str, dataset: u64, version: u64) -> Work {
 }
 
 /// The key of a cluster's Secret.
-#[must_use]
 pub fn secret_key(cluster: &str) -> String {
     Secret::INFO.key(cluster, SECRET.0)
 }

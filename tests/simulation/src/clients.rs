@@ -48,7 +48,6 @@ pub struct Client {
 }
 
 impl Client {
-    #[must_use]
     pub fn new(shared: Arc<SharedState>, me: usize) -> Self {
         Self { shared, me, known: BTreeMap::new() }
     }

@@ -75,7 +75,6 @@ enum Command {
 }
 
 /// Runs the command line.
-#[must_use]
 pub fn main() -> ExitCode {
     let Arguments { command, seeds } = Arguments::parse();
     let runner = || Runner::new(&std::env::current_exe().expect("failed to get this executable's path"));

@@ -25,12 +25,10 @@ pub const HEALTHY: i32 = 0;
 
 impl Disk {
     /// The disk below `root`, which must be the directory given to the preloaded library.
-    #[must_use]
     pub fn new(root: &Path) -> Self {
         Self { root: root.to_owned() }
     }
 
-    #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }

@@ -18,12 +18,10 @@ impl Figures {
         *self.0.locked().entry(what.to_owned()).or_default() += number;
     }
 
-    #[must_use]
     pub fn number(&self, what: &str) -> u64 {
         self.0.locked().get(what).copied().unwrap_or(0)
     }
 
-    #[must_use]
     pub fn all(&self) -> BTreeMap<String, u64> {
         self.0.locked().clone()
     }

@@ -29,7 +29,6 @@ pub struct Fleet {
 
 impl Fleet {
     /// A new fleet with its hubs' data directories below `root`.
-    #[must_use]
     pub fn new(root: &Path) -> Self {
         let domain = TrustDomain::new(DOMAIN).expect("the trust domain is valid");
         let authority = Authority::generate(domain, Timestamp::now()).expect("an authority");
@@ -40,7 +39,6 @@ impl Fleet {
 
     /// Creates the data directory of hub `id`. Its store is on the simulated disk `disk`, which may fail. Its other
     /// files are outside that disk and never fail.
-    #[must_use]
     pub fn hub(&self, id: u64, disk: &Path) -> PathBuf {
         let path = self.root.join(format!("home-{id}"));
         let home = DataDirectory::new(&path);

@@ -44,7 +44,6 @@ impl Host {
     }
 
     /// The hub's store and objects once the hub has started, or the reason why it could not start.
-    #[must_use]
     pub fn hub(&self) -> Option<Result<(RaftStore, Objects), String>> {
         let started = self.started.locked();
         Some(started.as_ref()?.clone().and_then(|hub| match hub.store() {

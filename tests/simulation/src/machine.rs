@@ -27,7 +27,6 @@ pub struct Machine {
 }
 
 impl Machine {
-    #[must_use]
     pub fn new(id: u64, root: &Path, clock: u64) -> Self {
         let dir = root.join(format!("{id}-0"));
         std::fs::create_dir_all(&dir).expect("failed to create a machine's directory");
@@ -44,19 +43,16 @@ impl Machine {
     }
 
     /// The directory for the disk contents that survive the next crash.
-    #[must_use]
     pub fn next_dir(&mut self, root: &Path) -> PathBuf {
         self.boots += 1;
         root.join(format!("{}-{}", self.id, self.boots))
     }
 
     /// Identifies the current boot.
-    #[must_use]
     pub fn boot(&self) -> String {
         format!("{}-{}", self.id, self.boots)
     }
 
-    #[must_use]
     pub fn is_on(&self) -> bool {
         self.runtime.is_some()
     }
@@ -76,7 +72,6 @@ impl Machine {
         (self.dir, self.asleep_until) = (left, 0);
     }
 
-    #[must_use]
     pub fn handle(&self) -> Option<Handle> {
         self.runtime.as_ref().map(|runtime| runtime.handle().clone())
     }

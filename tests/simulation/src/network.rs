@@ -107,7 +107,6 @@ impl Inner {
 pub struct Network(Arc<Mutex<Inner>>);
 
 /// A machine's address by host name.
-#[must_use]
 pub fn name(node: u64) -> String {
     format!("node-{node}:{PORT}")
 }
@@ -118,13 +117,11 @@ fn named(address: &str) -> Option<u64> {
 }
 
 /// A machine's socket address.
-#[must_use]
 pub fn address(node: u64) -> SocketAddr {
     (Ipv4Addr::from_bits(10 << 24 | u32::try_from(node).unwrap_or(0)), PORT).into()
 }
 
 impl Network {
-    #[must_use]
     pub fn new(random: Random, slowest: u64, figures: Figures) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             now: 0,
@@ -236,13 +233,11 @@ impl Network {
     }
 
     /// Starts listening on `node`.
-    #[must_use]
     pub fn accept(&self, node: u64) -> Incoming {
         Incoming { network: self.clone(), node }
     }
 
     /// Connects `from` to an address.
-    #[must_use]
     pub fn dial(&self, from: u64, address: &str) -> Connecting {
         let (network, to) = (self.clone(), named(address));
         Box::pin(async move {
@@ -397,7 +392,6 @@ impl fluvial_runtime::simulation::Incoming for Incoming {
 
 impl Network {
     /// Chooses the faults for the next RPC.
-    #[must_use]
     pub fn next_rpc_faults(&self) -> RpcFaults {
         let mut inner = self.0.locked();
         let inner = &mut *inner;

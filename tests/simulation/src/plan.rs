@@ -84,7 +84,6 @@ pub struct Plan {
 
 impl Plan {
     /// The plan for this seed, for a run of about `seconds` virtual seconds.
-    #[must_use]
     pub fn new(random: &mut Random, seconds: u64) -> Self {
         let mut faults: Vec<Fault> = Vec::new();
         for fault in Fault::ALL {
@@ -119,7 +118,6 @@ impl Plan {
     }
 
     /// The configuration of the hub whose data directory is `home`.
-    #[must_use]
     pub fn config(&self, home: PathBuf) -> HubConfig {
         let mut config = HubConfig::new(home);
         config.plans = false;

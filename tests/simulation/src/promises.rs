@@ -41,7 +41,6 @@ pub struct Promises {
 }
 
 /// The version that clients gave this work; it increases with each update.
-#[must_use]
 pub fn version(work: &Work) -> u64 {
     match work {
         Work::Cache(cache) => cache.root.parse().unwrap_or(0),
@@ -50,7 +49,6 @@ pub fn version(work: &Work) -> u64 {
 }
 
 impl Promises {
-    #[must_use]
     pub fn new(cluster: &str) -> Self {
         Self { cluster: cluster.to_owned(), ..Self::default() }
     }

@@ -22,13 +22,11 @@ pub fn seed() -> u64 {
 }
 
 impl Random {
-    #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// A run's generator. The `splitmix64` finalizer decorrelates adjacent seeds.
-    #[must_use]
     pub fn of_run(seed: u64) -> Self {
         let seed = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -35,7 +35,6 @@ pub struct Report {
 
 impl Report {
     /// Why the seed has failed, if it has.
-    #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.fault.as_deref().or(self.idle.as_deref())
     }
@@ -49,7 +48,6 @@ pub struct Runner {
 
 impl Runner {
     /// `program` is this program or one that understands the same hidden arguments: see [`serve`].
-    #[must_use]
     pub fn new(program: &Path) -> Self {
         let memory = Path::new("/dev/shm");
         // Prefer an in-memory file system: durability is simulated anyway.
@@ -70,7 +68,6 @@ impl Runner {
     }
 
     /// Runs one seed; `trace` keeps everything that happened.
-    #[must_use]
     pub fn run(&self, options: Options, trace: bool) -> Report {
         let disk =
             tempfile::tempdir_in(self.scratch.path()).expect("failed to create a directory for the seed's disks");

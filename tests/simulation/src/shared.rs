@@ -30,7 +30,6 @@ impl Trace {
         let _ = writeln!(text, "{:>8.3} {what}", *tick as f64 / 1000.0);
     }
 
-    #[must_use]
     pub fn take(&self) -> String {
         std::mem::take(&mut self.0.locked().1)
     }
@@ -84,7 +83,6 @@ pub struct SharedState {
 }
 
 impl SharedState {
-    #[must_use]
     pub fn new(random: Random, trace: Trace, figures: Figures) -> Self {
         Self {
             serving_nodes: Mutex::default(),

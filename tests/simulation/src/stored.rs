@@ -17,7 +17,6 @@ use crate::promises::Promises;
 use crate::shared::SharedState;
 
 /// The generation and the number of a report.
-#[must_use]
 pub fn number(report: &StoredReport) -> (u64, u64) {
     match &report.report {
         Report::Cache(cache) => (report.generation, cache.cached_bytes),

@@ -163,7 +163,6 @@ pub(crate) struct World {
 
 /// Runs one seed in this process. The process must have the simulated disk's library preloaded, and must run nothing
 /// else.
-#[must_use]
 pub fn run(options: Options, disk: Disk) -> Outcome {
     let mut random = Random::of_run(options.seed);
     let plan = Plan::new(&mut random, options.seconds);

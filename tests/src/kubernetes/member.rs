@@ -17,7 +17,6 @@ pub struct Member {
 }
 
 /// The path of a file under `deploy/`.
-#[must_use]
 pub fn deployed(path: &str) -> String {
     repo_root().join("deploy").join(path).display().to_string()
 }

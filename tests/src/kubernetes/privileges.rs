@@ -20,7 +20,6 @@ pub struct Requests {
 
 impl Requests {
     /// Whether any allowed request used the privilege.
-    #[must_use]
     pub fn needed(&self, privilege: &str) -> bool {
         match privilege.split_once('*') {
             Some((verb, group)) => self.allowed.iter().any(|used| used.starts_with(verb) && used.ends_with(group)),
@@ -41,7 +40,6 @@ fn texts(value: &Value) -> impl Iterator<Item = &str> {
 }
 
 /// All that the rules of a Role or ClusterRole allow.
-#[must_use]
 pub fn granted(role: &Value) -> BTreeSet<Privilege> {
     let mut granted = BTreeSet::new();
     for rule in role["rules"].as_array().into_iter().flatten() {

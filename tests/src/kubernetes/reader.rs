@@ -12,7 +12,6 @@ use crate::wait::wait_for;
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// A pod that runs a shell command, with the PVC mounted at `/data`.
-#[must_use]
 pub fn with_claim(name: &str, claim: &str, command: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name },

@@ -65,8 +65,6 @@ struct ClientKey {
 }
 
 impl Failover {
-    /// # Errors
-    /// If `config` has certificates or credentials that cannot be used.
     pub(crate) fn new(config: Config, hubs: KnownHubs) -> Result<Self, BoxError> {
         let current = hubs.server.clone();
         let state =

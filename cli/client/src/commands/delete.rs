@@ -110,9 +110,6 @@ async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: 
 }
 
 /// Deletes the object at a path and prints the hub's warnings. Returns the object if finalizers delay its deletion.
-///
-/// # Errors
-/// With the hub's error message.
 pub(crate) async fn remove(client: &Client, path: &str) -> Result<Option<Value>> {
     let answer = client::write(client, Method::DELETE, path, None).await?;
     let done = answer.get("kind").and_then(Value::as_str) == Some("Status");

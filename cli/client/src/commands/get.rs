@@ -200,9 +200,6 @@ async fn fetch_visible(
 }
 
 /// Fetches one object, or all pages of a list merged into one.
-///
-/// # Errors
-/// If the API call fails.
 pub(crate) async fn fetch(
     client: &Client,
     kind: &Kind,

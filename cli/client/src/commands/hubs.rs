@@ -89,9 +89,6 @@ pub(super) async fn details(client: &Client) -> Result<Value, Failure> {
 }
 
 /// Lists the hubs that are known to the hub that answers.
-///
-/// # Errors
-/// See [`Failure`].
 pub async fn members(client: &Client) -> Result<Vec<Value>, Failure> {
     let mut list = client::get(client, HUBS, JSON).await?;
     match list.get_mut("items").map(Value::take) {

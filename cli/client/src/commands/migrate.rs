@@ -340,9 +340,6 @@ pub(super) async fn show_preview(client: &Client, answer: &LocationAnswer, start
 }
 
 /// Waits until a migration reaches a final phase.
-///
-/// # Errors
-/// See [`operation::follow`].
 pub(crate) async fn follow(
     client: &Client,
     namespace: &str,

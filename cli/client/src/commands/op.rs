@@ -209,9 +209,6 @@ async fn reporters(client: &Client, namespace: &str, name: &str) -> Result<Vec<r
 }
 
 /// Sets a boolean field in an operation's spec, and returns the operation's kind.
-///
-/// # Errors
-/// If the API call fails.
 async fn change(client: &Client, namespace: &str, name: &str, field: &str, requested: bool) -> Result<Value> {
     let patch = json!({ "spec": { field: requested } });
     let info = operation::find(client, namespace, name).await?;

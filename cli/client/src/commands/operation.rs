@@ -97,9 +97,6 @@ pub(crate) struct Made {
 pub(crate) type Named<'a> = (&'a KindInfo, &'a str, &'a str);
 
 /// Creates an operation, and returns its name and the stored object.
-///
-/// # Errors
-/// If the API call fails.
 pub(crate) async fn make<R: Resource>(client: &Client, request: &R) -> Result<Made> {
     let object = to_create(request)?;
     let path =
@@ -126,9 +123,6 @@ pub(super) fn trace_creation(created: &Value) {
 }
 
 /// Waits for a dry run, deletes it, and returns its status.
-///
-/// # Errors
-/// See [`follow`].
 pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Duration>) -> Result<Value> {
     let (info, namespace, name) = named;
     let planned = follow(client, named, timeout.unwrap_or(DRY_RUN_TIMEOUT), &mut Progress::silent()).await;
@@ -137,9 +131,6 @@ pub(crate) async fn plan(client: &Client, named: Named<'_>, timeout: Option<Dura
 }
 
 /// Reports that an operation was created, and waits for it if requested.
-///
-/// # Errors
-/// See [`wait()`].
 pub(crate) async fn report_created(
     client: &Client,
     named: Named<'_>,

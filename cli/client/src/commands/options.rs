@@ -51,9 +51,6 @@ impl Options {
 
     /// Splits the command line's options into plain and secret ones. A malformed option exits with a usage error that,
     /// unlike the parser's own, does not echo it.
-    ///
-    /// # Errors
-    /// If a file or variable with a secret cannot be read.
     pub(crate) fn sorted(&self) -> Result<SplitOptions> {
         let usage = |option: &str| {
             let message = format!("{option}: expected KEY=VALUE, each key once\n");
@@ -78,9 +75,6 @@ fn pairs(texts: &[String]) -> Option<BTreeMap<String, String>> {
 }
 
 /// Splits already parsed options; see [`Options::sorted`].
-///
-/// # Errors
-/// If a file or variable with a secret cannot be read.
 pub(crate) fn sort(plain: BTreeMap<String, String>, hidden: BTreeMap<String, String>) -> Result<SplitOptions> {
     let mut sorted = SplitOptions::default();
     for (key, value) in plain {
@@ -120,9 +114,6 @@ pub struct SecretValue {
 
 /// Reads a secret argument: the text itself, or the contents of `env:NAME`, `file:PATH` or `@PATH`. A file is trimmed
 /// and decoded as restic does with a password file.
-///
-/// # Errors
-/// If the file or variable cannot be read.
 pub fn secret_value(text: &str) -> Result<SecretValue> {
     let exactly = |value: &str| Ok(SecretValue { value: value.into(), untrimmed: None });
     if let Some(variable) = text.strip_prefix("env:") {
@@ -259,9 +250,6 @@ impl OptionsSecret {
     }
 
     /// Sets the Secret's owner reference, so that it is deleted with its owner.
-    ///
-    /// # Errors
-    /// If the API call fails.
     pub(crate) async fn set_owner(&self, client: &Client, owner: &Value) -> Result<()> {
         if self.values.is_empty() {
             return Ok(());
@@ -277,9 +265,6 @@ impl OptionsSecret {
 }
 
 /// Creates an object and the Secret that it refers to. A dry run comes first, so that a mistake leaves neither behind.
-///
-/// # Errors
-/// If the API call fails.
 pub(crate) async fn create_with(client: &Client, path: &str, object: &Value, secret: &OptionsSecret) -> Result<Value> {
     let trial = client::with_query(path, [("dryRun", "All"), client::REQUIRE_REFERENCES]);
     client::write(client, Method::POST, &trial, Some((JSON, object))).await?;

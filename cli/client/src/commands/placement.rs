@@ -247,9 +247,6 @@ async fn check_matches(client: &Client, namespace: &str, spec: &PlacementSpec) -
 }
 
 /// Creates a Placement.
-///
-/// # Errors
-/// If the API call fails.
 pub(crate) async fn create(client: &Client, namespace: &str, name: &str, spec: PlacementSpec) -> Result<Placement> {
     let object = Placement::new(namespace, name, spec).to_value().context("writing it as JSON")?;
     let path = objects::path(&Placement::INFO, namespace, None);

@@ -113,9 +113,6 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 }
 
 /// Runs one query and returns the raw response in the format `form`.
-///
-/// # Errors
-/// If the API call fails.
 pub(crate) async fn ask(client: &Client, sql: &str, form: Form, consistency: &str) -> Result<Vec<u8>> {
     Ok(client::bytes(client, call(QUERY, sql, form, consistency)).await?)
 }

@@ -20,7 +20,6 @@ fn screen_lines() -> usize {
 
 /// The shortened help of the command that `words` name, which is also the answer to no words at all. `None` if they do
 /// not ask for it, or if the whole help fits.
-#[must_use]
 pub fn brief(root: Command, words: &[OsString]) -> Option<StyledStr> {
     let asked = words.iter().position(|word| word == "-h").or((words.len() == 1).then_some(1))?;
     let mut root = root;

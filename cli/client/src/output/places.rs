@@ -22,14 +22,12 @@ pub(crate) fn remember(uri: &str, typed: &str) {
 }
 
 /// `text` with the folders of the command line as the user has written them.
-#[must_use]
 pub fn as_typed(text: &str) -> String {
     let all = TYPED.locked();
     all.iter().fold(text.to_owned(), |text, (uri, typed)| replace_path(&text, uri, typed))
 }
 
 /// Like [`as_typed`], but also turns all other `file://` URIs into paths, with `~` for the home directory.
-#[must_use]
 pub fn as_paths(text: &str) -> String {
     let mut text = as_typed(text);
     if let Some(home) = std::env::var("HOME").ok().filter(|home| home.len() > 1) {

@@ -19,7 +19,6 @@ enum Verbosity {
 static CHOSEN: OnceLock<Verbosity> = OnceLock::new();
 
 /// Gives the options to the commands that have them.
-#[must_use]
 pub fn add_options(root: Command) -> Command {
     COMMANDS.iter().fold(root, |root, name| {
         let flag = |id: &'static str, short| Arg::new(id).short(short).long(id).action(ArgAction::SetTrue);

@@ -132,9 +132,6 @@ pub struct Options {
 
 impl Options {
     /// Renders all objects, with the namespace and CRDs first.
-    ///
-    /// # Errors
-    /// If an option is invalid.
     pub(super) fn render(&self) -> Result<String> {
         if let Some(cache) = &self.cache {
             super::parse::tier(cache).map_err(anyhow::Error::msg)?;

@@ -27,7 +27,6 @@ pub struct Column {
 }
 
 /// The columns of a statement. A repeated name gets a number.
-#[must_use]
 pub fn columns(statement: &Statement<'_>, translation: &Translation) -> Vec<Column> {
     let mut taken = BTreeSet::new();
     let mut columns = Vec::new();
@@ -57,9 +56,6 @@ pub trait Sink {
 }
 
 /// Creates the sink for a format.
-///
-/// # Errors
-/// If the header cannot be written.
 pub fn sink(format: Format, columns: Vec<Column>) -> Result<Box<dyn Sink>, QueryError> {
     Ok(match format {
         Format::Json => Box::new(JsonSink { keys: keys(&columns), out: b"[".to_vec() }),

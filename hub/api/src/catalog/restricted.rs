@@ -272,7 +272,6 @@ impl RestrictedConnection {
     }
 
     /// Translates an SQLite error into the denial or limit that caused it.
-    #[must_use]
     pub fn explain(&self, sql: &str, error: rusqlite::Error, limits: &Limits) -> QueryError {
         let limit = |limit: String| QueryError::Limit { limit };
         if let Some(what) = self.denied.locked().take() {

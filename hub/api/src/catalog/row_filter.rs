@@ -60,7 +60,6 @@ impl Visible {
 
 impl RowFilter {
     /// Computes the filter for a caller.
-    #[must_use]
     pub fn of(rights: &AuthorizationCache, caller: &Caller) -> Self {
         let Some(who) = caller.user_info() else { return Self::Some(Visible::default()) };
         if who.is_master() {
@@ -87,7 +86,6 @@ impl RowFilter {
     }
 
     /// Whether this filter shows every row that `other` shows.
-    #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let Self::Some(own) = self else { return true };
         let everything = Visible::everything();
@@ -101,21 +99,18 @@ impl RowFilter {
     }
 
     /// Whether the caller sees a dataset.
-    #[must_use]
     pub fn shows_dataset(&self, namespace: &str, dataset: &str) -> bool {
         let Self::Some(visible) = self else { return true };
         visible.objects(&Rows::DATASET).is_some_and(|reach| reach.contains(namespace, dataset))
     }
 
     /// Whether the caller may list a dataset's files and read them, and so see its columns and its README.
-    #[must_use]
     pub fn shows_contents(&self, namespace: &str, dataset: &str) -> bool {
         let Self::Some(visible) = self else { return true };
         self.shows_files(namespace, dataset) && visible.files.contains(namespace, dataset)
     }
 
     /// Whether the caller sees a dataset and may list its files.
-    #[must_use]
     pub fn shows_files(&self, namespace: &str, dataset: &str) -> bool {
         let Self::Some(visible) = self else { return true };
         self.shows_dataset(namespace, dataset) && visible.trees.contains(namespace, dataset)

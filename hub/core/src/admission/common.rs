@@ -102,7 +102,6 @@ pub enum AdmissionError {
 
 impl AdmissionError {
     /// Whether a later attempt would be refused too, so that the caller should not retry.
-    #[must_use]
     pub const fn is_final(&self) -> bool {
         match self {
             Self::Invalid(_)

@@ -24,7 +24,6 @@ pub const DECLARED_SITE: &str =
 
 /// The grants that `object` needs and `old` did not. An administrator's object is exempt from grants, so an object that
 /// loses the exemption needs all its grants anew.
-#[must_use]
 pub fn added_needs(info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<grants::Need> {
     if is_exempt_value(object) {
         return Vec::new();
@@ -38,7 +37,6 @@ pub fn added_needs(info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<
 }
 
 /// Whether a write declares a location's cloud or region, or moves a declaration to another location.
-#[must_use]
 pub fn declares_site(object: &Value, old: Option<&Value>) -> bool {
     let known = old.map(|old| declared_sites(&old["spec"])).unwrap_or_default();
     declared_sites(&object["spec"]).iter().any(|site| !known.contains(site))

@@ -28,9 +28,6 @@ fn only_missing(errors: &FieldErrors) -> bool {
 /// Like [`require_all`], but returns missing references in [`Admitted::missing`] instead of failing. An object may
 /// arrive before the objects that it refers to: `kubectl apply` and Helm choose their own order, and Flux makes a dry
 /// run of every object before it writes any.
-///
-/// # Errors
-/// As [`require_all`].
 pub(super) async fn find_missing(
     objects: &Objects,
     info: &KindInfo,

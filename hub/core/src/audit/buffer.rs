@@ -67,7 +67,6 @@ pub struct AuditBuffer {
 
 impl AuditBuffer {
     /// Creates a buffer for the audit log of `store`. Nothing is written before [`AuditBuffer::run`].
-    #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
         let state = State {
             waiting: EntryBuffer::default(),

@@ -15,7 +15,6 @@ const PREFIX: &str = "/renames/";
 const MAX_RENAMES: usize = 16;
 
 /// The write that makes `to` inherit the usage of `from`, once `from` is deleted.
-#[must_use]
 pub fn record_rename(from: &ObjectMeta, to: &ObjectMeta) -> Op {
     let successor = DatasetKey { namespace: to.namespace.clone(), name: to.name.clone(), uid: to.uid.clone() };
     Op::Put { key: format!("{PREFIX}{}", from.uid), value: serde_json::json!(successor).to_string().into_bytes() }

@@ -69,7 +69,6 @@ pub struct Issuer {
 
 impl Issuer {
     /// A copy that issues certificates with this lifetime.
-    #[must_use]
     pub fn with_lifetime(&self, lifetime: Duration) -> Self {
         Self { lifetime, ..self.clone() }
     }
@@ -86,9 +85,6 @@ impl Issuer {
     ///
     /// The certificate is dated after any revocation of the identity or its cluster, so a hub with a slow clock cannot
     /// issue a certificate that is already revoked.
-    ///
-    /// # Errors
-    /// If signing fails or the store is unavailable.
     pub async fn issue(
         &self,
         csr: &Csr,
@@ -146,7 +142,6 @@ impl Issuer {
     }
 
     /// The trusted CA certificates, in PEM.
-    #[must_use]
     pub fn roots(&self) -> String {
         self.keys.trust().certificates.to_string()
     }

@@ -87,7 +87,6 @@ enum Step {
 }
 
 impl Joins {
-    #[must_use]
     pub fn new(issuer: Issuer, peers: Arc<Peers>, cluster_id: String, audit: AuditBuffer) -> Self {
         Self { objects: issuer.objects.clone(), issuer, peers, cluster_id, rate: JoinRate::default(), audit }
     }

@@ -21,7 +21,6 @@ pub struct NodeCalls {
 }
 
 impl NodeCalls {
-    #[must_use]
     pub fn new(issuer: Issuer) -> Self {
         Self { objects: issuer.objects.clone(), issuer }
     }

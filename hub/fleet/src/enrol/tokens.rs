@@ -88,9 +88,6 @@ fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
 }
 
 /// Makes a token that pins `pin` and stores its record.
-///
-/// # Errors
-/// If the request is invalid or the record cannot be stored.
 pub async fn mint(
     objects: &Objects,
     clock: &SharedClock,

@@ -153,9 +153,6 @@ async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) 
 }
 
 /// Replaces the rotation record if it is still at `revision`. Returns whether the record was replaced.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn change(objects: &Objects, key: SharedKey, revision: Revision, next: &Rotation) -> Result<bool, KeyError> {
     let value = serde_json::to_vec(next).map_err(KeyError::Json)?;
     let outcome = objects.store.txn(Txn::replace(rotation_key(key), revision, value)).await?;
@@ -198,9 +195,6 @@ async fn finish(
 }
 
 /// Sets when the former CA may be retired. Returns false if no rotation is in progress.
-///
-/// # Errors
-/// If the store is unavailable.
 pub async fn request_finish(objects: &Objects, key: SharedKey, when: Finish) -> Result<bool, KeyError> {
     while let Some((rotation, revision)) = stored(objects, key).await? {
         if change(objects, key, revision, &Rotation { finish: Some(when), ..rotation }).await? {
@@ -211,9 +205,6 @@ pub async fn request_finish(objects: &Objects, key: SharedKey, when: Finish) -> 
 }
 
 /// Undoes a rotation. Returns false if none is in progress.
-///
-/// # Errors
-/// If the store does not answer.
 pub async fn undo(objects: &Objects, key: SharedKey) -> Result<bool, KeyError> {
     while let Some((rotation, revision)) = stored(objects, key).await? {
         let done = match rotation.rollback() {

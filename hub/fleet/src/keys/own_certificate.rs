@@ -68,9 +68,6 @@ impl fmt::Debug for OwnCertificate {
 impl OwnCertificate {
     /// Loads the saved certificate, or issues a new certificate if renewal is due. With `more_names` it always issues
     /// one, because those names may have changed.
-    ///
-    /// # Errors
-    /// If issuing or saving fails.
     pub fn open(
         data_dir: DataDirectory,
         keys: Arc<Keys>,
@@ -90,13 +87,11 @@ impl OwnCertificate {
     }
 
     /// The TLS credentials for connections.
-    #[must_use]
     pub fn credentials(&self) -> Arc<Reloadable> {
         self.credentials.clone()
     }
 
     /// The lifetime of certificates issued by this hub.
-    #[must_use]
     pub fn lifetime(&self) -> Duration {
         self.lifetime
     }

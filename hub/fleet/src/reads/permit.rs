@@ -42,7 +42,6 @@ impl Permit {
     }
 
     /// The reason why the grants forbid writing to the dataset, if they do.
-    #[must_use]
     pub fn write_refusal(&self) -> Option<String> {
         self.boundary().scope.write_refusal(&self.dataset)
     }

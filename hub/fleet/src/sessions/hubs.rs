@@ -39,7 +39,6 @@ pub struct HubCalls {
 }
 
 impl HubCalls {
-    #[must_use]
     pub fn new(context: SessionContext, own: OwnState) -> Self {
         Self { context, own }
     }

@@ -190,9 +190,6 @@ pub struct Writer<W: Write> {
 
 impl<W: Write> Writer<W> {
     /// Writes the header.
-    ///
-    /// # Errors
-    /// If writing to `to` fails.
     pub fn begin(to: W, header: &Header, key: &Zeroizing<[u8; KEY_BYTES]>) -> io::Result<Self> {
         let mut to = HashingWriter { to, digest: blake3::Hasher::new() };
         to.put(MAGIC)?;
@@ -204,9 +201,6 @@ impl<W: Write> Writer<W> {
     }
 
     /// Adds a record.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn put(&mut self, record: Record) -> io::Result<()> {
         // Zeroized because the record may contain keys.
         let bytes = Zeroizing::new(v1::SnapshotRecord { record: Some(record) }.encode_length_delimited_to_vec());
@@ -215,9 +209,6 @@ impl<W: Write> Writer<W> {
     }
 
     /// Completes the snapshot, filling in the byte count of `footer`.
-    ///
-    /// # Errors
-    /// If the write fails.
     pub fn finish(self, footer: Footer) -> io::Result<W> {
         let footer = serde_json::to_vec(&Footer { bytes: self.bytes, ..footer })?;
         let EncryptingWriter { mut to, mut seal, piece } = self.to.finish()?;
@@ -242,7 +233,6 @@ pub struct Source {
 }
 
 /// A header for a snapshot that is taken now.
-#[must_use]
 pub fn header(key: Derivation, created: Timestamp, source: Source) -> Header {
     let Source { trust_domain, cluster, revision, epoch } = source;
     let nonce = STANDARD.encode(rand::random::<[u8; NONCE_PREFIX]>());

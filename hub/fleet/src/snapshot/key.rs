@@ -37,7 +37,6 @@ pub struct Derivation {
 
 impl Derivation {
     /// Parameters for a new snapshot, with a random salt.
-    #[must_use]
     pub fn fresh() -> Self {
         Self {
             algorithm: ALGORITHM.to_owned(),
@@ -66,9 +65,6 @@ impl Derivation {
     }
 
     /// Validates the parameters and returns the salt.
-    ///
-    /// # Errors
-    /// If a parameter is invalid.
     pub fn check(&self) -> Result<Vec<u8>, SnapshotError> {
         let wrong = |reason: &str| SnapshotError::Derive { reason: reason.to_owned() };
         if self.algorithm != ALGORITHM {

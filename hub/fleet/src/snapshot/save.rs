@@ -77,15 +77,11 @@ impl std::fmt::Debug for Saver {
 }
 
 impl Saver {
-    #[must_use]
     pub fn new(objects: Objects, blocks: Blocks, keys: Arc<Keys>, cluster: String, clock: SharedClock) -> Self {
         Self { objects, blocks, keys, cluster, clock, permit: Arc::new(Semaphore::new(1)) }
     }
 
     /// Starts a snapshot of the current store and returns its byte stream.
-    ///
-    /// # Errors
-    /// If another snapshot is in progress or the store is unavailable.
     pub async fn begin(
         self: &Arc<Self>,
         derivation: Derivation,

@@ -10,9 +10,6 @@ use jiff::Timestamp;
 
 /// Returns the preconditions and writes that charge a migration's cost to the namespace, or why its budget is
 /// insufficient.
-///
-/// # Errors
-/// A store error.
 pub(super) async fn charge(
     objects: &Objects,
     namespace: &str,

@@ -36,7 +36,6 @@ impl Translation {
 
     /// The type that a result column's text or integers represent, such as a time or a boolean. `None` for plain
     /// values.
-    #[must_use]
     pub fn logical_type(&self, at: usize, name: &str) -> Option<&'static str> {
         match self.column_type(at, name)? {
             Type::Boolean => Some("boolean"),
@@ -47,13 +46,11 @@ impl Translation {
 
     /// Whether the statement only compares columns and constants, so that no row can cause an error or affect the
     /// running time.
-    #[must_use]
     pub fn only_compares(&self) -> bool {
         super::plain::only_compares(&self.sql)
     }
 
     /// Whether two translations differ in more than the names of their columns.
-    #[must_use]
     pub fn differs_from(&self, other: &Self) -> bool {
         let unnamed = |it: &Self| {
             let aliases = it.columns.iter().map(|(name, _)| format!(" AS {}", quote_name(name)));

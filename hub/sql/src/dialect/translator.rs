@@ -44,7 +44,6 @@ pub struct Context {
 
 impl Context {
     /// A session in UTC.
-    #[must_use]
     pub fn new(tables: &'static [Table], rules: Rules, user: &str, now: Timestamp) -> Self {
         Self { tables, rules, user: user.into(), now, zone: TimeZone::UTC, database: "fluvial".into(), process: 0 }
     }

@@ -71,7 +71,6 @@ pub(super) struct Registration {
 }
 
 impl Server {
-    #[must_use]
     pub fn new(authenticator: Box<dyn Authenticator>, tables: &'static [Table], limits: Limits) -> Self {
         let introspections = Semaphore::new(INTROSPECTIONS).into();
         let translations = Semaphore::new(TRANSLATIONS).into();

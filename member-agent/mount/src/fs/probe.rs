@@ -28,7 +28,6 @@ impl Probe {
     }
 
     /// How complete files are read, as far as it is known.
-    #[must_use]
     pub fn mode(&self) -> Mode {
         self.0.passthrough().mode()
     }
@@ -72,7 +71,6 @@ impl Probe {
     }
 
     /// The number of open files.
-    #[must_use]
     pub fn open_files(&self) -> usize {
         self.0.handles.read().ignore_poison().len()
     }

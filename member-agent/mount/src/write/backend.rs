@@ -194,9 +194,6 @@ pub trait WritableBackend: Send + Sync + 'static {
     fn change(&self, path: &RelativePath, changes: &Changes) -> io::Result<()>;
 
     /// Makes a directory's entries durable.
-    ///
-    /// # Errors
-    /// If the backend fails.
     fn sync_directory(&self, path: &RelativePath) -> io::Result<()>;
 
     /// Whether this backend is the mount of an external cache engine.
@@ -205,24 +202,15 @@ pub trait WritableBackend: Send + Sync + 'static {
     }
 
     /// Returns total and free capacity.
-    ///
-    /// # Errors
-    /// If the backend fails.
     fn space(&self) -> io::Result<Space>;
 }
 
 /// An open, possibly unlinked file. Closed on drop; close errors are reported by [`OpenFile::flush`].
 pub trait OpenFile: Send + Sync {
     /// Returns the current attributes.
-    ///
-    /// # Errors
-    /// If the backend fails.
     fn attr(&self) -> io::Result<Attr>;
 
     /// Opens the same file again, even if it has no name any more.
-    ///
-    /// # Errors
-    /// If the backend fails.
     fn reopen(self: Arc<Self>, how: OpenMode) -> io::Result<Arc<dyn OpenFile>>;
 
     /// Whether [`OpenFile::flush`] would store an empty file, or discard all that the write target has at its path.
@@ -236,9 +224,6 @@ pub trait OpenFile: Send + Sync {
     }
 
     /// Reads `length` bytes from `offset`; fewer only at end of file.
-    ///
-    /// # Errors
-    /// If the backend fails.
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>>;
 
     /// Writes at `offset` or, with `append`, at the end.
@@ -248,9 +233,6 @@ pub trait OpenFile: Send + Sync {
     fn write(&self, offset: u64, data: &[u8], append: bool) -> io::Result<()>;
 
     /// Changes the file's attributes.
-    ///
-    /// # Errors
-    /// As [`WritableBackend::change`].
     fn change(&self, changes: &Changes) -> io::Result<()>;
 
     /// Allocates space, like `fallocate`.
@@ -266,14 +248,10 @@ pub trait OpenFile: Send + Sync {
     fn flush(&self) -> io::Result<()>;
 
     /// Writes pending data to the write target and makes it durable.
-    ///
-    /// # Errors
-    /// If writing or syncing fails.
     fn sync(&self, data_only: bool) -> io::Result<()>;
 }
 
 /// Creates an I/O error from an errno.
-#[must_use]
 pub fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
 }

@@ -21,9 +21,6 @@ pub struct BoundInode {
 }
 
 /// Finds the bind mounts whose root is an entry of the mount at `directory`, without sending a request to that mount.
-///
-/// # Errors
-/// If the mount table cannot be read.
 pub fn find(directory: &Path) -> io::Result<Vec<BoundInode>> {
     let Some(own) = device::mounted_at(directory)? else { return Ok(Vec::new()) };
     let bound = |line: device::MountLine| {

@@ -41,9 +41,6 @@ pub struct Directory {
 
 impl Directory {
     /// Opens an existing directory.
-    ///
-    /// # Errors
-    /// If it cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_RDONLY | OFlag::O_CLOEXEC;
         Ok(Self {
@@ -63,7 +60,6 @@ impl Directory {
     }
 
     /// Whether a path is protected or is an ancestor of a protected path. Such a path cannot be moved or replaced.
-    #[must_use]
     pub fn is_fixed(&self, path: &RelativePath) -> bool {
         self.protected.overlap(Path::new(path.as_str())).is_some()
     }

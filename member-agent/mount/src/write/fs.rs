@@ -90,7 +90,6 @@ fn respond_opened(reply: ReplyOpen, Opened { handle, flags, backing }: Opened) {
 impl WritableFs {
     /// Creates a file system over these write targets. If the mount's `device` is given, the files of engines are
     /// offered for passthrough. `is_successor` says that another process has served the mount before.
-    #[must_use]
     pub fn new(
         targets: WriteTargets,
         mount_point: PathBuf,
@@ -113,7 +112,6 @@ impl WritableFs {
     }
 
     /// Returns a handle for inspecting the running file system.
-    #[must_use]
     pub fn probe(&self) -> WritableFsProbe {
         WritableFsProbe::new(self.shared.clone())
     }

@@ -85,7 +85,6 @@ impl WritableFsProbe {
     }
 
     /// The number of open files.
-    #[must_use]
     pub fn open_files(&self) -> usize {
         self.0.written.locked().len()
     }
@@ -95,7 +94,6 @@ impl WritableFsProbe {
     }
 
     /// The gate that holds back writes during a cutover.
-    #[must_use]
     pub fn gate(&self) -> &Gate {
         &self.0.gate
     }

@@ -57,7 +57,6 @@ impl Default for Nodes {
 }
 
 /// Maps a path error to an errno.
-#[must_use]
 pub fn bad_path(error: &PathError) -> io::Error {
     match error {
         PathError::TooLong { .. } | PathError::TooDeep { .. } | PathError::ComponentTooLong { .. } => {
@@ -71,7 +70,6 @@ impl Nodes {
     /// Creates the table of a process that takes over a mount. Its inode numbers depend on the 31-bit `generation`,
     /// because the kernel still sends `forget` for the numbers of earlier processes, and that must not drop inodes that
     /// are now in use.
-    #[must_use]
     pub fn of_successor(generation: u64) -> Self {
         let salt = generation << 24;
         let (by_number, by_place, backings) = Default::default();
@@ -96,13 +94,11 @@ impl Nodes {
     }
 
     /// The number of inodes in the table.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.by_number.len()
     }
 
     /// Whether the table has no inodes.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_number.is_empty()
     }
@@ -140,19 +136,16 @@ impl Nodes {
     }
 
     /// Whether an inode was unlinked or replaced.
-    #[must_use]
     pub fn is_gone(&self, number: u64) -> bool {
         self.by_number.get(&number).is_some_and(|node| node.gone)
     }
 
     /// An inode's type.
-    #[must_use]
     pub fn kind(&self, number: u64) -> Option<Kind> {
         if number == ROOT { Some(Kind::Directory) } else { self.by_number.get(&number).map(|node| node.kind) }
     }
 
     /// The inode number assigned to a name. If it has none, a number derived from the write target's inode `number`.
-    #[must_use]
     pub fn inode_number(&self, parent: u64, name: &str, number: u64) -> u64 {
         self.by_place.get(&(parent, Arc::from(name))).copied().unwrap_or(number ^ self.salt)
     }
@@ -295,14 +288,12 @@ impl Nodes {
     }
 
     /// The open file behind one of an inode's handles.
-    #[must_use]
     pub fn handle(&self, number: u64, handle: u64) -> Option<Arc<dyn OpenFile>> {
         let node = self.by_number.get(&number)?;
         node.handles.iter().find(|(known, _)| *known == handle).map(|(_, file)| file.clone())
     }
 
     /// The open file behind the most recent of an inode's handles.
-    #[must_use]
     pub fn any_handle(&self, number: u64) -> Option<Arc<dyn OpenFile>> {
         let node = self.by_number.get(&number)?;
         node.handles.last().map(|(_, file)| file).or(node.last_file.as_ref()).cloned()
@@ -322,7 +313,6 @@ impl Nodes {
     }
 
     /// Up to `max` entries without open handles, as candidates for invalidation.
-    #[must_use]
     pub fn idle(&self, max: usize) -> Vec<(u64, Arc<str>)> {
         let idle = self.by_number.values();
         let idle = idle.filter(|node| node.handles.is_empty() && !node.gone && node.kind != Kind::Directory);

@@ -76,9 +76,6 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 impl S3Target {
     /// Opens a prefix without contacting the store.
-    ///
-    /// # Errors
-    /// If the location is invalid.
     pub fn open(location: &Location, settings: Settings, runtime: Handle) -> Result<Self, TransferError> {
         let since = SystemTime::now();
         Ok(Self {
@@ -90,9 +87,6 @@ impl S3Target {
     }
 
     /// Switches to the credentials of `location`, which must be the same prefix. Open files switch too.
-    ///
-    /// # Errors
-    /// If the location is invalid.
     pub fn set_credentials(&self, location: &Location) -> Result<(), TransferError> {
         connect(location).map(|store| self.bucket.set_store(store))
     }

@@ -59,9 +59,6 @@ impl Drop for UploadRecord {
 
 impl Staging {
     /// Opens and empties the mount's private directory, returning the unfinished uploads recorded there.
-    ///
-    /// # Errors
-    /// If the directory cannot be created or emptied.
     pub fn open(directory: &Path, most: u64) -> io::Result<(Self, Vec<Unfinished>)> {
         make(directory)?;
         let mut unfinished = Vec::new();
@@ -86,9 +83,6 @@ impl Staging {
     }
 
     /// Creates an unlinked temporary file.
-    ///
-    /// # Errors
-    /// If it cannot be created.
     pub fn file(&self) -> io::Result<File> {
         self.make_directory()?;
         let path = self.0.directory.join(self.number().to_string());
@@ -98,7 +92,6 @@ impl Staging {
     }
 
     /// Returns a unique number.
-    #[must_use]
     pub fn number(&self) -> u64 {
         self.0.next.fetch_add(1, Ordering::Relaxed)
     }
@@ -112,7 +105,6 @@ impl Staging {
 
     /// Drops some data that can be fetched again, and returns whether there was any. The caller must not hold the lock
     /// of any file's state.
-    #[must_use]
     pub fn evict(&self) -> bool {
         let files = self.0.files.locked().clone();
         let freed = files.iter().filter_map(Weak::upgrade).map(|file| file.evict()).find(|bytes| *bytes > 0);
@@ -145,9 +137,6 @@ impl Staging {
     }
 
     /// Records an in-flight upload.
-    ///
-    /// # Errors
-    /// If the record cannot be written.
     pub fn record_upload(&self, upload: &Unfinished) -> io::Result<UploadRecord> {
         self.make_directory()?;
         let path = self.0.directory.join(format!("{}.upload", self.number()));

@@ -44,7 +44,6 @@ enum Found<'h> {
 
 impl WriteTargets {
     /// Combines write targets, which must not be nested.
-    #[must_use]
     pub fn new(sources: Vec<MountedSource>) -> Self {
         Self { sources, hidden: Vec::new(), since: SystemTime::now() }
     }

@@ -43,7 +43,6 @@ fn id(operation: &str) -> String {
 
 /// The name under which the exporter announces the target. It differs from `CLAIM/DIR`, so that no reader of a source
 /// and no other sync uses this pod.
-#[must_use]
 pub fn export(work: &MigrateWork) -> String {
     format!("{}{}", id(&work.operation), work.target.uri.path())
 }
@@ -80,9 +79,6 @@ fn refusal(
 
 /// Starts, moves or stops the exporter of a sync. `is_asked_here` says that a DataMigrate of this cluster asks for the
 /// sync, and `is_connected` that the exporter has connected to the agent.
-///
-/// # Errors
-/// If a request to the API server fails.
 pub async fn reconcile(
     client: &Client,
     pod: &Sidecar,
@@ -141,9 +137,6 @@ pub async fn reconcile(
 }
 
 /// Deletes the exporter of a sync, if there is one.
-///
-/// # Errors
-/// If the request fails.
 pub async fn remove(client: &Client, work: &MigrateWork) -> Result<(), Error> {
     remove_named(client, &work.dataset.namespace, &id(&work.operation)).await
 }
@@ -155,9 +148,6 @@ async fn remove_named(client: &Client, namespace: &str, id: &str) -> Result<(), 
 
 /// Deletes the exporters of all syncs except those whose uids `running` returns. A sync that ends while the agent is
 /// being replaced leaves its exporter behind.
-///
-/// # Errors
-/// If a request fails.
 pub async fn sweep(client: &Client, running: impl FnOnce() -> Vec<String>) -> Result<(), Error> {
     let pods = Api::<Pod>::all(client.clone()).list(&ListParams::default().labels(RECEIVER).match_any()).await;
     let pods = pods.map_err(Error::api("list the pods that write to claims"))?.items;

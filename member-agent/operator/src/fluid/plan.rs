@@ -141,7 +141,6 @@ fn claims_of(pod: &DynamicObject) -> impl Iterator<Item = &str> {
 }
 
 /// Whether an object can affect the plan. Callers drop the others, so that a large cluster need not be kept in memory.
-#[must_use]
 pub fn is_relevant(kind: &str, object: &DynamicObject) -> bool {
     match kind {
         POD => claims_of(object).next().is_some() || has_label(object, (SIDECAR, "true")),
@@ -151,7 +150,6 @@ pub fn is_relevant(kind: &str, object: &DynamicObject) -> bool {
 }
 
 /// The steps for a cluster, in the order in which to take them.
-#[must_use]
 pub fn plan(inventory: &Inventory) -> Vec<Step<'_>> {
     let planner = Planner::new(inventory);
     let mut steps = planner.installation();

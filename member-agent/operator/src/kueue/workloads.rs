@@ -21,13 +21,11 @@ use crate::informer::{Informer, follow, follow_part};
 const EVENT_BYTES: usize = 1024;
 
 /// One of Kueue's kinds.
-#[must_use]
 pub fn kind(name: &str) -> ApiResource {
     ApiResource::from_gvk(&GroupVersionKind::gvk("kueue.x-k8s.io", "v1beta2", name))
 }
 
 /// Whether an AdmissionCheck or a MultiKueueCluster has the condition `Active`.
-#[must_use]
 pub fn is_active(object: &DynamicObject) -> bool {
     let mut conditions = object.data["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Active" && condition["status"] == "True")
@@ -45,13 +43,11 @@ pub struct Waiting {
 
 impl Waiting {
     /// A key that identifies this wait. It changes when the Workload is evicted and gets quota again.
-    #[must_use]
     pub fn key(&self) -> String {
         let (uid, Check { name, retries, .. }) = (self.object.uid().unwrap_or_default(), &self.check);
         format!("{uid}/{name}/{retries}/{}", self.workload.reserved_at)
     }
 
-    #[must_use]
     pub fn namespace(&self) -> &str {
         self.object.metadata.namespace.as_deref().unwrap_or_default()
     }
@@ -91,7 +87,6 @@ impl Workloads {
     }
 
     /// The Workloads that wait for this controller's checks, in the order in which they got their quota.
-    #[must_use]
     pub fn waiting(&self) -> Vec<Waiting> {
         let (checks, mut waiting) = (self.checks(), Vec::new());
         for object in self.workloads.state().iter().filter(|object| object.metadata.deletion_timestamp.is_none()) {

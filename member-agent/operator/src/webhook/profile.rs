@@ -74,9 +74,6 @@ struct Config {
 
 impl Profile {
     /// Parses a `pluginsProfile`. A plugin list that omits the plugin disables locality.
-    ///
-    /// # Errors
-    /// See [`enum@Error`].
     pub fn parse(text: &str) -> Result<Self, Error> {
         let file: File = serde_yaml_ng::from_str(text).map_err(Error::Yaml)?;
         let is_on = |plugins: &Plugins| plugins.serverful.with_dataset.iter().any(|name| name == PLUGIN);

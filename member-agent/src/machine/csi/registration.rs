@@ -36,9 +36,6 @@ pub(super) struct Registration {
 
 impl Registration {
     /// Binds the registration socket for the driver at `endpoint`.
-    ///
-    /// # Errors
-    /// If the socket cannot be bound.
     pub(super) fn open(socket: &Path, endpoint: &Path) -> Result<Self, Error> {
         Ok(Self { listener: listen(socket)?, socket: socket.to_owned(), endpoint: endpoint.to_owned() })
     }

@@ -33,7 +33,6 @@ pub struct Serving {
 
 impl Serving {
     /// Describes the engine's mount as the target to which a mount of Fluvial's forwards its calls.
-    #[must_use]
     pub fn write_target(&self, read_only: bool) -> WriteTargetSpec {
         let mut options = BTreeMap::from([(MOUNTED_DEVICES.to_owned(), self.devices.clone())]);
         options.extend(self.control_file.map(|name| (HIDDEN_NAME.to_owned(), name.to_owned())));
@@ -115,7 +114,6 @@ pub struct Engines {
 }
 
 impl Engines {
-    #[must_use]
     pub fn new(data_dir: &Path, config: Config) -> Self {
         // Use the canonical path, because it is compared with paths in the mount table.
         let root = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned()).join("engines");
@@ -130,7 +128,6 @@ impl Engines {
     }
 
     /// The exits since this agent started, by engine.
-    #[must_use]
     pub fn restarts(&self) -> BTreeMap<String, u64> {
         self.restarts.locked().clone()
     }
@@ -141,13 +138,11 @@ impl Engines {
     }
 
     /// Whether any engine has a directory on this node.
-    #[must_use]
     pub fn has_data(&self) -> bool {
         self.root.read_dir().is_ok_and(|mut entries| entries.next().is_some())
     }
 
     /// Watches for changes of [`Self::has_data`].
-    #[must_use]
     pub fn watch_data(&self) -> watch::Receiver<()> {
         self.data_changed.subscribe()
     }
@@ -165,14 +160,12 @@ impl Engines {
     }
 
     /// Watches a dataset's engine without starting a client.
-    #[must_use]
     pub fn watch(&self, uid: &str) -> watch::Receiver<State> {
         self.instance(uid).state.subscribe()
     }
 
     /// Starts a client of a dataset's engine on this node if necessary, and keeps it running while the attachment
     /// lives.
-    #[must_use]
     pub fn attach(&self, uid: &str) -> Attachment {
         let instance = self.instance(uid);
         instance.readers.send_modify(|readers| *readers += 1);
@@ -180,7 +173,6 @@ impl Engines {
     }
 
     /// Whether the directory with a dataset's socket is bound at `at`.
-    #[must_use]
     pub fn is_socket_at(uid: &str, at: &Path) -> bool {
         let mounted = device::mounted_at(at).ok().flatten();
         mounted.is_some_and(|mount| Self::is_socket(uid, &mount))
@@ -215,9 +207,6 @@ impl Engines {
     }
 
     /// Undoes [`Self::bind_socket`], if it was done.
-    ///
-    /// # Errors
-    /// If unmounting fails.
     pub fn unbind_socket(uid: &str, at: &Path) -> io::Result<()> {
         device::unmount_if(at, |mount| Self::is_socket(uid, mount))
     }
@@ -237,9 +226,6 @@ impl Engines {
     }
 
     /// Stops a dataset's engine and deletes its cache.
-    ///
-    /// # Errors
-    /// If something cannot be unmounted or deleted.
     pub async fn remove(&self, uid: &str) -> io::Result<()> {
         self.stop(uid).await?;
         let directory = self.directory(uid);

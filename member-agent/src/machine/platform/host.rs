@@ -101,9 +101,6 @@ fn free(dir: &Path) -> io::Result<u64> {
 }
 
 /// The name of this machine.
-///
-/// # Errors
-/// [`Error::HostName`].
 pub fn node_name() -> Result<String, Error> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").map_err(Error::HostName)?;
     let name = name.trim();

@@ -112,9 +112,6 @@ impl Platform {
     }
 
     /// Restores an in-cluster agent's identity from its Secret into the data directory.
-    ///
-    /// # Errors
-    /// If there is no stored identity and joining fails.
     pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
         if self.installed {
             Installation::new(self.client()?).identify(data_dir).await?;
@@ -198,9 +195,6 @@ pub struct Kubernetes {
 
 impl Kubernetes {
     /// Builds the client. The API server need not answer.
-    ///
-    /// # Errors
-    /// If the client cannot be configured.
     pub async fn new(
         platform: &Platform,
         cluster: &str,
@@ -253,25 +247,21 @@ impl Kubernetes {
     }
 
     /// The result of the last probe of the API server.
-    #[must_use]
     pub fn control_plane(&self) -> Option<ControlPlane> {
         self.control_plane.borrow().clone()
     }
 
     /// Whether the operator serves the cluster's Datasets, and so evaluates their rules for nodes.
-    #[must_use]
     pub fn serves_datasets(&self) -> bool {
         self.service == Service::Ours
     }
 
     /// Watches whether pods can mount the claims of each cache. `None` if the operator creates no claims.
-    #[must_use]
     pub fn claims(&self) -> Option<watch::Receiver<HashMap<String, CacheClaims>>> {
         self.serves_datasets().then(|| self.claims.subscribe())
     }
 
     /// The service by which the cluster's machines join, if the agent runs in the cluster.
-    #[must_use]
     pub fn gate(&self) -> Option<gate::Gate> {
         self.installation.as_ref().map(|_| gate::Gate::new(self.client.clone(), self.link.clone(), self.ledger.clone()))
     }
@@ -302,9 +292,6 @@ impl Kubernetes {
     }
 
     /// Starts leaving the fleet, and waits until all objects created in the cluster are removed.
-    ///
-    /// # Errors
-    /// If the marker file cannot be written.
     pub async fn leave(&self) -> std::io::Result<()> {
         tokio::fs::write(self.data_dir.join(LEAVING), "").await?;
         self.leaving.cancel();
@@ -398,9 +385,6 @@ impl Kubernetes {
 
     /// Like [`Self::complete`], for removing a migration's output. A migration that was allowed to write the output may
     /// remove it, even after its DataMigrate was deleted.
-    ///
-    /// # Errors
-    /// As [`Self::complete`].
     pub async fn complete_for_discard(&self, work: &MigrateWork, secrets: &mut Secrets) -> Result<(), Problem> {
         let was_allowed = self.remembered().targets.get(&work.operation) == Some(&work.target);
         let namespace = &work.dataset.namespace;

@@ -27,9 +27,6 @@ pub(super) fn trim(log: &File, begins: u64) -> io::Result<u64> {
 
 /// Reads up to `length` bytes from `offset`, or from the first retained byte after it. Returns the actual offset and
 /// the data, which is empty at the end.
-///
-/// # Errors
-/// If the file cannot be read.
 pub fn read(path: &Path, offset: u64, length: u32) -> io::Result<(u64, Vec<u8>)> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((offset, Vec::new())),

@@ -110,9 +110,6 @@ pub(super) fn runs(folder: &Path) -> u32 {
 }
 
 /// Runs the job specified in `folder` to completion. Blocks.
-///
-/// # Errors
-/// If the directory cannot be read or written.
 pub fn supervise(folder: &Path) -> io::Result<()> {
     let alive = File::options().create(true).append(true).open(folder.join(ALIVE))?;
     let timeout = Instant::now() + WAIT_TIMEOUT;

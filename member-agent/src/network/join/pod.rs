@@ -85,9 +85,6 @@ async fn join(config: &PodConfig) -> Result<Joined, Error> {
 }
 
 /// Repeats the join with the same key, to recheck what the pod is authorized for.
-///
-/// # Errors
-/// See [`Error`].
 pub async fn join_again(config: &PodConfig) -> Result<JoinResponse, Error> {
     let (_, _, answer) = Box::pin(request_join(config)).await?;
     Ok(answer)

@@ -29,7 +29,6 @@ impl Table {
 
 impl Nodes {
     /// The nodes that left in the last day and have not returned, and when they left.
-    #[must_use]
     pub fn disconnected(&self) -> BTreeMap<String, Timestamp> {
         let mut table = self.table();
         table.forget_old_disconnections();
@@ -37,7 +36,6 @@ impl Nodes {
     }
 
     /// Where the connected nodes listen.
-    #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.table().nodes.values().map(|node| node.report.address.clone()).filter(|it| !it.is_empty()).collect()
     }

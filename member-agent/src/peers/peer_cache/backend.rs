@@ -41,7 +41,6 @@ pub struct NodesBackend {
 
 impl NodesBackend {
     /// Opens a version whose manifest blocks are stored locally.
-    #[must_use]
     pub fn new(sharing: Arc<Sharing>, blocks: BlockStore, dataset: &DatasetKey, root: Root) -> Self {
         let name = format!("dataset {}/{} at the nodes of the cluster", dataset.namespace, dataset.name);
         Self { name, sharing, blocks, uid: dataset.uid.clone(), root, own: None, tag: Tag(String::new()) }

@@ -57,7 +57,6 @@ pub struct RelayBackend {
 
 impl RelayBackend {
     /// Creates the backend for the operation's source with the index `source`. `name` is shown in messages.
-    #[must_use]
     pub fn new(connections: Arc<Connections>, name: String, source: u32) -> Self {
         Self {
             name,

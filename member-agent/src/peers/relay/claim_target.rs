@@ -39,7 +39,6 @@ fn written(mut answer: v1::RelayWritten) -> Option<Written> {
 
 impl ClaimTarget {
     /// The directory that the pod behind `channel` exports as `export`, with `name` for display.
-    #[must_use]
     pub fn new(channel: Channel, export: &str, name: String) -> Self {
         Self { pod: RelayBackend::new(Arc::new(Connections::single(export, channel)), name, 0) }
     }

@@ -77,7 +77,6 @@ pub struct Connections {
 
 impl Connections {
     /// Creates the set from channels that connect at their first call.
-    #[must_use]
     pub fn new(operation: &str, first: Channel, further: Vec<Channel>) -> Self {
         let open = Arc::new(Open { clients: Mutex::default(), slots: Arc::new(Semaphore::new(0)) });
         open.add(RelayServiceClient::new(first));

@@ -26,9 +26,6 @@ const PING_TIMEOUT: Duration = Duration::from_hours(1);
 impl ReverseConnections {
     /// Returns the connections of one operation to the agent that `relay` names. They connect at their first call, and
     /// again after they are lost.
-    ///
-    /// # Errors
-    /// If the address is invalid.
     pub fn connections(
         &self,
         dialler: &Dialler,

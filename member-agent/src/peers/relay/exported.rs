@@ -49,7 +49,6 @@ pub struct ExportedBackend {
 
 impl ExportedBackend {
     /// The PVC directory that `uri` names in the namespace.
-    #[must_use]
     pub fn claim(sharing: Arc<Sharing>, namespace: &str, uri: &Uri) -> Self {
         let path = format!("{}{}", uri.authority(), uri.path());
         Self {
@@ -64,7 +63,6 @@ impl ExportedBackend {
     }
 
     /// A host directory on the cluster's nodes, or on those nodes that the dataset's `nodeAffinity` allows.
-    #[must_use]
     pub fn folder(sharing: Arc<Sharing>, dataset: &DatasetKey, uri: &Uri) -> Self {
         Self {
             name: format!("{uri} of the cluster's machines"),
@@ -78,7 +76,6 @@ impl ExportedBackend {
     }
 
     /// The mount of a dataset's external engine.
-    #[must_use]
     pub fn engine(sharing: Arc<Sharing>, uid: &str) -> Self {
         Self {
             name: "the dataset's engine".to_owned(),

@@ -69,7 +69,6 @@ impl Drop for WaiterGuard<'_> {
 
 impl ReverseConnections {
     /// Creates an empty registry. Without a port, waiting fails immediately.
-    #[must_use]
     pub fn new(port: bool) -> Self {
         Self { waiting: Arc::default(), port, direct_failures: watch::Sender::default(), direct_lines: Arc::default() }
     }

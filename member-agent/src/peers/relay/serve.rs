@@ -143,7 +143,6 @@ impl Drop for Served {
 
 impl Relays {
     /// Creates the service, which buffers at most `chunks` MiB across all peers, and as much for its own nodes.
-    #[must_use]
     pub fn new(chunks: usize, given: StaticExports) -> Self {
         Self {
             given,
@@ -159,7 +158,6 @@ impl Relays {
     }
 
     /// Serves the sources of a migration to the agent of the cluster `peer`, until the returned guard is dropped.
-    #[must_use]
     pub fn serve(&self, operation: &str, peer: &str, sources: Vec<Arc<dyn Reader>>) -> Served {
         self.register(operation, peer, sources, &self.buffers)
     }

@@ -25,7 +25,6 @@ pub enum SecretStorage {
 
 impl SecretStorage {
     /// Where an agent in a pod keeps secret values.
-    #[must_use]
     pub fn of_pod() -> Self {
         let is_memory = statfs(POD_MEMORY).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC);
         Self::Memory(is_memory.then(|| Path::new(POD_MEMORY).join("secrets.db")))

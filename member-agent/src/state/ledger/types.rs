@@ -50,7 +50,6 @@ impl Secrets {
     }
 
     /// Whether the values were lost with the memory of an earlier process, and have not been sent again yet.
-    #[must_use]
     pub fn are_lost(&self) -> bool {
         self.0.contains_key(Self::LOST)
     }

@@ -43,7 +43,6 @@ fn is_tier(directory: &Path) -> bool {
 }
 
 /// Whether a directory is the data directory of a hub or an agent.
-#[must_use]
 pub fn is_data_dir(directory: &Path) -> bool {
     is_hub(directory) || is_agent(directory)
 }

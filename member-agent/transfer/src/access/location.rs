@@ -99,13 +99,11 @@ pub struct SourceMount {
 
 impl Location {
     /// A location without options, and with a new [`TransferContext`] that only its clones share.
-    #[must_use]
     pub fn new(uri: impl Into<String>) -> Self {
         Self { uri: uri.into(), ..Self::default() }
     }
 
     /// The URI without credentials, query and fragment, which people put secrets into.
-    #[must_use]
     pub fn redacted(&self) -> String {
         let start = self.uri.find("://").filter(|at| !self.uri[..*at].contains(['?', '#'])).map_or(0, |at| at + 3);
         let query = backends::query_start(backends::of_uri(&self.uri), &self.uri[start..]);
@@ -162,9 +160,6 @@ impl Location {
     }
 
     /// An option that is `true` or `false`; off if absent.
-    ///
-    /// # Errors
-    /// If it has another value.
     pub fn flag(&self, key: &str) -> Result<bool, TransferError> {
         let value = self.option(key).unwrap_or("false");
         value.parse().map_err(|_| self.bad(format!("option `{key}` must be true or false")))
@@ -177,9 +172,6 @@ impl Location {
     }
 
     /// Whether the option `metadata` says to take all file metadata from listings.
-    ///
-    /// # Errors
-    /// If it has an unknown value.
     pub fn has_listed_metadata(&self) -> Result<bool, TransferError> {
         match self.option("metadata") {
             None | Some("objects") => Ok(false),

@@ -19,15 +19,11 @@ pub struct MountLine {
 }
 
 /// The mounts at or below a directory, the oldest first.
-///
-/// # Errors
-/// When the mount table cannot be read.
 pub fn mounted_below(directory: &Path) -> io::Result<Vec<MountLine>> {
     Ok(listed_below(&std::fs::read_to_string("/proc/self/mountinfo")?, directory))
 }
 
 /// [`mounted_below`] in the text of a `mountinfo` file.
-#[must_use]
 pub fn listed_below(table: &str, directory: &Path) -> Vec<MountLine> {
     let mut mounts = Vec::new();
     for mount in table.lines().filter_map(|line| mount_line(line, directory)) {

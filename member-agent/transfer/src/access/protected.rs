@@ -49,7 +49,6 @@ const CLOSED_IN_HOME: &str = ".bash_aliases .bash_history .bash_login .bash_logo
     .pypirc .s3cfg .ssh .tcshrc .vault-token .xprofile .zlogin .zlogout .zprofile .zsh_history .zshenv .zshrc";
 
 /// A path without links. Components that do not exist yet are taken literally.
-#[must_use]
 pub fn real_path(path: &Path) -> PathBuf {
     let there = path.ancestors().find_map(|part| Some((part.canonicalize().ok()?, path.strip_prefix(part).ok()?)));
     there.map_or_else(|| path.to_owned(), |(real, missing)| real.components().chain(missing.components()).collect())
@@ -97,7 +96,6 @@ pub fn outermost(granted: &[String]) -> impl Iterator<Item = &Path> {
 }
 
 /// Whether a resolved path is inside a granted folder. Always true if the access is not limited to granted folders.
-#[must_use]
 pub fn is_granted(access: &FolderAccess, real: &Path) -> bool {
     access.granted().is_none_or(|granted| outermost(granted).any(|folder| real.starts_with(real_path(folder))))
 }
@@ -116,9 +114,6 @@ pub fn check(access: &FolderAccess, path: &Path) -> Result<(), &'static str> {
 
 /// Like [`check`], for a path whose links are resolved. Only `innermost` and its parents are examined for being data
 /// directories.
-///
-/// # Errors
-/// As [`check`].
 pub fn check_resolved(access: &FolderAccess, real: &Path, innermost: &Path) -> Result<(), &'static str> {
     if real.components().any(|part| part == Component::ParentDir) {
         return Err("it has `..` after a directory that does not exist");
@@ -155,7 +150,6 @@ impl FromIterator<PathBuf> for Protected {
 impl Protected {
     /// All paths that are protected in this process, as absolute paths. This reads the configuration files that name
     /// credential files.
-    #[must_use]
     pub fn all() -> Self {
         let identity = credentials::files::all(&Environment::default(), std::env::home_dir().as_deref());
         let own = registry().own.clone();
@@ -163,7 +157,6 @@ impl Protected {
     }
 
     /// The paths that are closed to users, as absolute paths.
-    #[must_use]
     pub fn closed() -> Self {
         let mut paths = registry().closed.clone();
         if let Some(home) = std::env::home_dir().filter(|home| home.is_absolute()) {
@@ -173,7 +166,6 @@ impl Protected {
     }
 
     /// All paths that a user with this access must not use.
-    #[must_use]
     pub fn against(access: &FolderAccess) -> Self {
         if access.is_unrestricted() {
             return Self::all();
@@ -194,7 +186,6 @@ impl Protected {
 
     /// The protected paths inside a directory, relative to that directory. The result has the empty path if the
     /// directory itself is protected.
-    #[must_use]
     pub fn inside(&self, directory: &Path) -> Self {
         let real = real_path(directory);
         let below = self.paths.iter().filter_map(|path| Some(path.strip_prefix(&real).ok()?.to_owned()));
@@ -203,19 +194,16 @@ impl Protected {
     }
 
     /// The paths, of which none is below another.
-    #[must_use]
     pub fn paths(&self) -> &[PathBuf] {
         &self.paths
     }
 
     /// Whether a path is protected.
-    #[must_use]
     pub fn covers(&self, path: &Path) -> bool {
         self.paths.iter().any(|protected| path.starts_with(protected)) || self.is_state(path)
     }
 
     /// A protected path at, above or below `path`. If there is one, `path` must not be moved or replaced.
-    #[must_use]
     pub fn overlap<'a>(&'a self, path: &'a Path) -> Option<&'a Path> {
         let listed = self
             .paths

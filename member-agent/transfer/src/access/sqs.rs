@@ -61,7 +61,6 @@ fn region_of(url: &Url) -> Option<&str> {
 
 impl Queue {
     /// Whether a message that is not deleted holds up the later ones of its group.
-    #[must_use]
     pub fn is_fifo(&self) -> bool {
         self.url.path().ends_with(".fifo")
     }
@@ -88,15 +87,11 @@ impl Queue {
     }
 
     /// Whether both are the same queue, read with the same identity.
-    #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.url == other.url && self.signer.same_identity(&other.signer)
     }
 
     /// Up to ten messages. It waits up to `wait_seconds` for the first.
-    ///
-    /// # Errors
-    /// See [`QueueError`].
     pub async fn receive(&self, wait_seconds: u64) -> Result<Vec<Message>, QueueError> {
         let request = json!({
             "MaxNumberOfMessages": 10,
@@ -115,9 +110,6 @@ impl Queue {
     }
 
     /// Deletes messages that one [`Self::receive`] returned. A message whose deletion fails is delivered again.
-    ///
-    /// # Errors
-    /// See [`QueueError`].
     pub async fn delete(&self, messages: &[Message]) -> Result<(), QueueError> {
         let entry = |(at, it): (usize, &Message)| json!({ "Id": at.to_string(), "ReceiptHandle": it.receipt });
         let entries: Vec<_> = messages.iter().enumerate().map(entry).collect();

@@ -38,7 +38,6 @@ pub(super) const NO_REPOSITORY: &str = "the repository was not found; a private 
 pub(super) const TOKEN_SCOPE: &str = "check that the secret option `token` may read this repository";
 
 /// Finds the remedy that another agent sent as `text`. An unknown text gives the most general remedy.
-#[must_use]
 pub fn from_text(text: &str) -> &'static str {
     [
         ARCHIVED,

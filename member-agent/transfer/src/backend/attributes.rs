@@ -89,7 +89,6 @@ pub struct Attributes {
 
 impl Attributes {
     /// The message with which a backend that has directories reports that it drops these attributes.
-    #[must_use]
     pub fn dropped_by_folders(&self) -> Option<String> {
         let mut telling = self.clone();
         telling.content_type.take_if(|kind| kind == UNTYPED_IN_S3);

@@ -25,9 +25,6 @@ pub(super) struct Dal {
 
 impl Dal {
     /// Creates a store with its own connection pool.
-    ///
-    /// # Errors
-    /// If the HTTP client cannot be built.
     pub(super) fn new(operator: Operator, redirect: Policy, location: &Location) -> Result<Self, TransferError> {
         let transport = HttpTransporter::new(ReqwestTransport::new(client_of(location, redirect)?));
         let context = operator.base_context().clone().with_http_transport(transport);

@@ -10,7 +10,6 @@ use crate::TransferError;
 
 impl TransferError {
     /// Why a file cannot be read, if this error of a read concerns only that file.
-    #[must_use]
     pub fn unreadable_file(&self) -> Option<FileReason> {
         match self {
             Self::Refused { code, .. } if code == ARCHIVED_CODE => Some(FileReason::Archived),

@@ -144,9 +144,6 @@ impl Connection {
     }
 
     /// Waits for abandoned in-flight requests.
-    ///
-    /// # Errors
-    /// On timeout.
     pub(super) async fn wait_for_pending_calls(&self) -> Result<(), TransferError> {
         self.calls.ended(&self.backend).await
     }

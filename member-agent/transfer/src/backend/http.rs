@@ -41,9 +41,6 @@ pub(super) fn has_dot_segment(key: &str) -> bool {
 }
 
 /// A client with connections of its own, which also trusts the location's `ca_file` and `ca_cert`.
-///
-/// # Errors
-/// If those options cannot be used.
 pub(super) fn client_of(location: &Location, redirect: Policy) -> Result<reqwest::Client, TransferError> {
     Trust::of(location)?.client(|builder| builder.redirect(redirect)).map_err(|why| location.bad(why))
 }

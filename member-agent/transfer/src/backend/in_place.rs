@@ -10,9 +10,6 @@ use crate::access::location::Location;
 
 impl Location {
     /// Opens the backend as a target that others read and write meanwhile. Every file appears whole, and at once.
-    ///
-    /// # Errors
-    /// As [`Location::open`].
     pub fn open_in_place(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         match self.split()? {
             ("file", rest) => {

@@ -64,7 +64,6 @@ impl Tokens {
 
 impl Limit {
     /// Creates a limit that queries `rate` before every read.
-    #[must_use]
     pub fn new(rate: Rate) -> Self {
         Self { rate, bucket: Mutex::new(Tokens { left: 0.0, filled: Instant::now() }) }
     }
@@ -99,7 +98,6 @@ pub struct Limited {
 
 impl Limited {
     /// Wraps `backend`, so that its reads obey `limit`.
-    #[must_use]
     pub fn new(backend: Arc<dyn Reader>, limit: Arc<Limit>) -> Self {
         Self { backend, limit }
     }

@@ -65,7 +65,6 @@ pub struct LocalBackend {
 
 impl LocalBackend {
     /// A directory that is read, removed, or written in place.
-    #[must_use]
     pub fn new(root: PathBuf) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -156,9 +155,6 @@ impl LocalBackend {
     }
 
     /// Opens a regular file for reading, and describes what was opened.
-    ///
-    /// # Errors
-    /// If there is no such file, or it cannot be opened.
     pub async fn open_file(&self, path: &RelativePath) -> Result<(FsFile, File), TransferError> {
         self.run("open", path, |inner, full| {
             let file = inner.resolved(full, write::open_inside)?;

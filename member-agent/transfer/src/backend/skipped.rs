@@ -82,7 +82,6 @@ impl SkipLog {
     }
 
     /// What was recorded since the last call.
-    #[must_use]
     pub fn take(&self) -> Vec<ReportedFile> {
         std::mem::take(&mut self.0.locked())
     }

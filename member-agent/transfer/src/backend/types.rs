@@ -112,13 +112,11 @@ pub(super) const fn listed_file(size: u64, uploaded_ns: i64) -> Entry {
 }
 
 /// The mode that a file gets in a directory. Setuid and setgid come only together with its owner.
-#[must_use]
 pub const fn written_mode(mode: u32) -> u32 {
     mode & !0o6000
 }
 
 /// Whether an object's tag has an ETag shaped like an MD5: of the contents, or of the parts, followed by their number.
-#[must_use]
 pub fn is_md5_tag(tag: &Tag) -> bool {
     let Some((md5, numbers)) = tag.0.split_once('-') else { return false };
     // Gateways to file systems give every object an ETag of zeros.
@@ -182,9 +180,6 @@ pub(super) fn if_possible<T>(result: Result<T, TransferError>) -> Result<Option<
 }
 
 /// Checks that a manifest can hold the target of a link, wherever it points.
-///
-/// # Errors
-/// The reason why it cannot.
 pub fn check_link_target(target: &str) -> Result<(), String> {
     if target.is_empty() || target.contains('\0') || target.len() > MAX_TARGET_BYTES {
         return Err(format!("the target of the link must have 1 to {MAX_TARGET_BYTES} bytes and no NUL"));

@@ -25,7 +25,6 @@ pub struct Uploader {
 }
 
 impl Uploader {
-    #[must_use]
     pub fn new(backend: Arc<dyn StorageBackend>, path: RelativePath, file: File, attributes: Attributes) -> Self {
         let limits = backend.part_limits();
         let part_size = file.size.div_ceil(limits.most).max(limits.smallest).max(8 * MIB).next_multiple_of(MIB);
@@ -33,20 +32,15 @@ impl Uploader {
     }
 
     /// A multiple of 1 MiB.
-    #[must_use]
     pub fn part_size(&self) -> u64 {
         self.part_size
     }
 
-    #[must_use]
     pub fn parts_sent(&self) -> u64 {
         self.receipts.len() as u64
     }
 
     /// The id of the multipart upload, which the first call starts.
-    ///
-    /// # Errors
-    /// The backend's, as for the other calls.
     pub async fn begin(&mut self) -> Result<String, TransferError> {
         if let Some(id) = &self.id {
             return Ok(id.clone());

@@ -73,9 +73,6 @@ fn etag_of(tag: &Tag) -> Option<&str> {
 impl Web {
     /// Opens a URL without contacting it. The options are OpenDAL's: `username` and, among the secrets, `password` or
     /// `token`.
-    ///
-    /// # Errors
-    /// When the URI or an option cannot be used.
     pub(crate) fn new(location: &Location) -> Result<Self, TransferError> {
         let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let mut url = Url::parse(&location.uri).map_err(|error| bad(error.to_string()))?;

@@ -42,9 +42,6 @@ impl WebHdfs {
     /// A directory of HDFS, by the REST API of its name node: `webhdfs://HOST:PORT/DIR`. Options are OpenDAL's:
     /// `endpoint` (for TLS: `https://HOST:PORT`; several name nodes separated by commas),
     /// `user_name` and, among the secrets, `delegation`.
-    ///
-    /// # Errors
-    /// When the URI or an option cannot be used.
     pub(crate) fn new(location: &Location, rest: &str) -> Result<Self, TransferError> {
         let bad = |why: String| TransferError::BadLocation { uri: location.redacted(), why };
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));

@@ -28,9 +28,6 @@ pub fn discard<'a>(job: &'a str, permit: &'a Permit, journal: &'a Journal) -> Bo
 }
 
 /// Like [`discard()`], but keeps the files that others have written into the target.
-///
-/// # Errors
-/// As [`discard()`].
 pub fn discard_from_shared<'a>(
     job: &'a str,
     permit: &'a Permit,
@@ -78,9 +75,6 @@ async fn run(job: &str, target: &Location, journal: &Journal, is_shared: bool) -
 }
 
 /// Aborts a job's unfinished uploads and keeps its files. Does nothing while the job is running.
-///
-/// # Errors
-/// As [`discard()`].
 pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Journal) -> Result<(), TransferError> {
     let Ok(_idle) = journal.lock(job).try_lock_owned() else { return Ok(()) };
     remove_listings(journal, job);
@@ -97,9 +91,6 @@ pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Jou
 }
 
 /// Drops what this machine keeps about a job, and leaves its target alone.
-///
-/// # Errors
-/// When the journal cannot be written.
 pub async fn forget(job: &str, journal: &Journal) -> Result<(), TransferError> {
     let (job, journal) = (job.to_owned(), journal.clone());
     blocking(move || {

@@ -66,7 +66,6 @@ pub enum Mode {
 
 impl Mode {
     /// Whether the target is in use while it is written.
-    #[must_use]
     pub const fn is_in_place(self) -> bool {
         matches!(self, Self::Mirror { .. } | Self::Check)
     }
@@ -157,7 +156,6 @@ pub struct CopyJob {
 
 impl CopyJob {
     /// A job with the default streams and part size.
-    #[must_use]
     pub fn new(id: impl Into<String>, sources: Vec<SourceMount>, target: Location) -> Self {
         Self {
             id: id.into(),
@@ -192,9 +190,6 @@ impl CopyJob {
     }
 
     /// Opens the target as the mode needs it.
-    ///
-    /// # Errors
-    /// As [`Location::open`].
     pub fn open_target(&self) -> Result<Arc<dyn StorageBackend>, TransferError> {
         if self.mode.is_in_place() { self.target.open_in_place() } else { self.target.open_target() }
     }
@@ -265,7 +260,6 @@ pub struct CopyContext {
 
 impl CopyContext {
     /// A context with the system's clock.
-    #[must_use]
     pub fn new(
         journal: Journal,
         blocks: BlockStore,
@@ -362,7 +356,6 @@ pub struct CopyReport {
 
 impl CopyReport {
     /// Whether the target has every file.
-    #[must_use]
     pub const fn is_complete(&self) -> bool {
         self.files.failed == 0 && self.stopped_by.is_none()
     }

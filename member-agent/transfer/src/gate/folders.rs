@@ -160,7 +160,6 @@ pub(super) async fn overlapping<'a>(
 
 /// Returns the file system that a folder is on now, and the folder's path without links. The caller must fill in the
 /// URI, the cluster and the machine. This function blocks.
-#[must_use]
 pub fn identify(path: &Path) -> (SourceFolder, PathBuf) {
     let real = resolve(path);
     let mounts = Mounts::read();

@@ -104,9 +104,6 @@ impl Chunker {
 }
 
 /// Cuts a whole range.
-///
-/// # Errors
-/// As [`Chunker::new`] and [`Chunker::step`].
 pub async fn read_chunks(backend: &dyn Reader, request: &ChunkRequest) -> Result<Chunks, TransferError> {
     let (mut all, mut chunker) = (Chunks::default(), Chunker::new(request.clone())?);
     while let Some((step, next)) = chunker.step(backend).await? {

@@ -9,9 +9,6 @@ use crate::backend::objects::Objects;
 use crate::backend::{Reader, Tag};
 
 /// Reads one version of a file from front to back, and returns its digest.
-///
-/// # Errors
-/// Backend errors.
 pub async fn read_digest(
     backend: &dyn Reader,
     path: &RelativePath,

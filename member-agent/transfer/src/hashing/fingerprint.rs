@@ -13,9 +13,6 @@ fn hash(text: &str) -> u128 {
 }
 
 /// A hash of all that a listing shows and skips, whatever its order; `None` if the tree does not exist.
-///
-/// # Errors
-/// Those of [`Reader::list`].
 pub async fn fingerprint(tree: &dyn Reader, detail: Detail) -> Result<Option<u128>, TransferError> {
     let (sender, mut found) = mpsc::channel(LISTING_QUEUE);
     let summed = async {

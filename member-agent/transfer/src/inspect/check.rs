@@ -30,9 +30,6 @@ const DATA: Bytes = Bytes::from_static(b"Written by `fluvial storage check`. It 
 type Attempt<'a, T> = BoxFuture<'a, Result<T, TransferError>>;
 
 /// Checks a location that is to hold copies.
-///
-/// # Errors
-/// As [`Location::open`].
 pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferError>> {
     Box::pin(async move {
         let (backend, scheme) = (location.open_in_place()?, location.split()?.0);

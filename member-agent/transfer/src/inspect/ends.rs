@@ -38,9 +38,6 @@ pub struct Target {
 }
 
 /// Examines a source, which is open as `backend`.
-///
-/// # Errors
-/// If it does not exist or cannot be read.
 pub async fn source(location: &Location, backend: &dyn Reader) -> Result<Source, TransferError> {
     let ((), is_file, versions) =
         tokio::try_join!(backend.probe(Access::Read), Box::pin(is_file(location, backend)), async {
@@ -50,9 +47,6 @@ pub async fn source(location: &Location, backend: &dyn Reader) -> Result<Source,
 }
 
 /// Whether a source is one file or object.
-///
-/// # Errors
-/// Backend errors.
 pub async fn is_file(location: &Location, backend: &dyn Reader) -> Result<bool, TransferError> {
     if let Some(bucket) = Objects::behind(backend) {
         return Ok(bucket.single_object().await?.is_some());

@@ -23,9 +23,6 @@ pub struct Entries {
 
 impl Entries {
     /// Lists the whole tree, or only its top directory.
-    ///
-    /// # Errors
-    /// Backend errors.
     pub async fn of(mount: &OpenMount, is_recursive: bool, blocks: &BlockStore) -> Result<Self, TransferError> {
         let scratch = blocks.scratch()?;
         let file = scratch.path().join("entries");
@@ -48,9 +45,6 @@ impl Entries {
     }
 
     /// Some of the entries after `after`; none at the end.
-    ///
-    /// # Errors
-    /// When the listing cannot be read.
     pub async fn page(&self, mut after: Option<RelativePath>) -> Result<Vec<Listed>, TransferError> {
         let listing = self.listing.clone();
         let is_recursive = self.is_recursive;

@@ -40,9 +40,6 @@ pub struct Candidate {
 impl Candidate {
     /// Returns the copy's claim if it can be read, and the copy's series, starting with the one that most likely
     /// belongs to that claim.
-    ///
-    /// # Errors
-    /// If the Storage fails.
     pub async fn inspect(&self, storage: &Location) -> Result<(Option<Claim>, Vec<Series>), TransferError> {
         let claim = match &self.path {
             Some(path) => claims::read(storage, path).await?,
@@ -105,9 +102,6 @@ fn references(node: &Node) -> Vec<BlockRef> {
 }
 
 /// Checks that the manifests are complete and well formed, and returns their totals. It blocks the thread.
-///
-/// # Errors
-/// What is wrong with one.
 pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals>, String> {
     let (get, mut totals, mut said) = (blocks.getter(), HashMap::new(), HashSet::new());
     let mut waiting: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
@@ -151,9 +145,6 @@ pub struct Findings {
 }
 
 /// Lists the copy at `path` and its `area`. `root` and `kept` have passed [`check_manifests`].
-///
-/// # Errors
-/// If the Storage fails.
 pub async fn compare(
     storage: &Location,
     (path, area): (&str, &str),

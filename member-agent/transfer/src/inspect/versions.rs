@@ -10,9 +10,6 @@ use crate::records::listing::Listing;
 use crate::{BlockStore, TransferError};
 
 /// Compares two manifests whose blocks are in the store. Directories and modes are ignored.
-///
-/// # Errors
-/// If a block is missing, or the report cannot be written.
 pub async fn compare_versions(
     before: Root,
     after: Root,

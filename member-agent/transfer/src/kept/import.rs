@@ -99,9 +99,6 @@ const fn is_lost(error: &TransferError) -> bool {
 
 /// The manifest `root` with all digests, if `base` has each of its files at the same path. Where `root` lacks a digest, the size and
 /// the time must be the same, as for a scan. Blocks the thread.
-///
-/// # Errors
-/// If a block is missing or cannot be stored.
 pub fn covered_by(root: Root, base: Root, blocks: &BlockStore) -> Result<Option<Built>, TransferError> {
     blocks.in_batches(|put| build_covered(root, base, blocks, put))
 }

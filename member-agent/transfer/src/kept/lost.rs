@@ -6,9 +6,6 @@ use fluvial_base::manifest::{Edit, RelativePath, Root};
 use crate::{BlockStore, TransferError};
 
 /// The manifest `version` without the files that the file report `report` lists as lost. Blocks the thread.
-///
-/// # Errors
-/// If a block is missing or cannot be stored.
 pub fn without_lost(version: Root, report: Root, blocks: &BlockStore) -> Result<Root, TransferError> {
     let mut edits: Vec<Edit> = Vec::new();
     for row in file_report::read(report, blocks.getter()) {

@@ -46,17 +46,11 @@ const SCAN_LIFETIME: Duration = Duration::from_hours(180 * 24);
 
 impl BlockStore {
     /// Opens the store, making its directory.
-    ///
-    /// # Errors
-    /// When the directory cannot be created.
     pub fn open(directory: impl Into<PathBuf>) -> Result<Self, TransferError> {
         Self::with_access(&directory.into(), Access::Shared)
     }
 
     /// Opens the store of another process, which alone writes to it.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn open_for_reading(directory: &Path) -> Result<Self, TransferError> {
         Self::with_access(directory, Access::Reader)
     }
@@ -67,15 +61,11 @@ impl BlockStore {
     }
 
     /// The directory that holds the blocks.
-    #[must_use]
     pub fn directory(&self) -> &Path {
         self.database.directory()
     }
 
     /// A temporary directory on the same disk, removed when it is dropped.
-    ///
-    /// # Errors
-    /// When it cannot be created.
     pub fn scratch(&self) -> Result<TempDir, TransferError> {
         let parent = self.directory().join(SCRATCH);
         let made = fs::create_dir_all(&parent).and_then(|()| TempDir::new_in(&parent));
@@ -83,9 +73,6 @@ impl BlockStore {
     }
 
     /// The file in which the scans of the sources with this name keep their listing.
-    ///
-    /// # Errors
-    /// When its directory cannot be created.
     pub fn scan_listing(&self, name: &str) -> Result<PathBuf, TransferError> {
         let parent = self.directory().join(SCANS);
         fs::create_dir_all(&parent).map_err(|source| failed("make directory", &parent, source))?;
@@ -101,22 +88,17 @@ impl BlockStore {
     }
 
     /// Whether the block is there and intact.
-    #[must_use]
     pub fn has(&self, hash: &BlockHash) -> bool {
         self.get(hash).is_ok_and(|block| block.is_some())
     }
 
     /// The block; `None` if it is missing or damaged.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn get(&self, hash: &BlockHash) -> Result<Option<Bytes>, TransferError> {
         let block = self.database.get(hash).map_err(|source| failed("read block", self.directory(), source))?;
         Ok(block.map(|block| block.data.into()))
     }
 
     /// The block, if it is there and intact. Garbage collection counts it as in use.
-    #[must_use]
     pub fn get_and_keep(&self, hash: &BlockHash) -> Option<Bytes> {
         let _kept = self.deleting.read().ignore_poison();
         self.recent().transient.remove(hash);
@@ -130,17 +112,11 @@ impl BlockStore {
     }
 
     /// Moves the blocks that an earlier release has left in files into the database. Returns their number.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn take_over(&self) -> Result<usize, TransferError> {
         self.database.take_over().map_err(|source| failed("move blocks", self.directory(), source))
     }
 
     /// Writes the blocks of these versions as files too, for a mount process of an earlier release.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn write_files(&self, roots: &[Root]) -> Result<(), TransferError> {
         let blocks = visit(roots, self.getter()).blocks;
         let written = blocks
@@ -161,13 +137,11 @@ impl BlockStore {
     }
 
     /// Whether a version is held, so that there is no need to look for each of its blocks.
-    #[must_use]
     pub fn holds(&self, root: Root) -> bool {
         self.recent().held.contains_key(&root)
     }
 
     /// Renews the holds among `roots`, and reads their blocks. Returns the other roots, or all if a block is missing or damaged.
-    #[must_use]
     pub fn renew_holds(&self, roots: Vec<Root>) -> Vec<Root> {
         let (held, others): (Vec<Root>, Vec<Root>) = roots.iter().copied().partition(|root| self.holds(*root));
         held.iter().for_each(|root| self.hold(*root, None));
@@ -209,13 +183,11 @@ impl BlockStore {
     }
 
     /// How many blocks patches have written since the last [`Self::collect_superseded`].
-    #[must_use]
     pub fn patched_blocks(&self) -> usize {
         self.recent().written
     }
 
     /// Deletes the blocks of earlier patches that neither `roots` nor a held version has. Returns their number.
-    #[must_use]
     pub fn collect_superseded(&self, roots: &[Root], now: Instant) -> usize {
         let needed = self.reachable(roots, now, self.getter());
         let _deleting = self.deleting.write().ignore_poison();
@@ -228,9 +200,6 @@ impl BlockStore {
     }
 
     /// Deletes the blocks that no version of `roots` has and that were not used for `unused_for`. Returns their number.
-    ///
-    /// # Errors
-    /// When a directory cannot be read or a file cannot be deleted.
     pub fn collect_garbage(&self, roots: &[Root], unused_for: Duration) -> Result<usize, TransferError> {
         let listings = fs::read_dir(self.directory().join(SCANS)).into_iter().flatten().flatten();
         for file in listings.map(|entry| entry.path()).filter(|file| is_older(file, SCAN_LIFETIME)) {
@@ -249,17 +218,11 @@ impl BlockStore {
     }
 
     /// Stores a block under its hash and returns it. Many blocks are stored much faster [in batches](Self::in_batches).
-    ///
-    /// # Errors
-    /// When it is too large or cannot be written.
     pub fn put(&self, bytes: &[u8]) -> Result<BlockHash, TransferError> {
         self.put_all(&[bytes]).map(|()| BlockHash::of(bytes))
     }
 
     /// Stores blocks in one transaction.
-    ///
-    /// # Errors
-    /// As [`Self::put`].
     pub fn put_all(&self, blocks: &[impl AsRef<[u8]>]) -> Result<(), TransferError> {
         let failed = |source| failed("write block", self.directory(), source);
         if blocks.iter().any(|block| block.as_ref().len() > MAX_BLOCK_BYTES) {

@@ -50,9 +50,6 @@ impl CheckedDatabase {
     }
 
     /// As [`Self::open`], but replaces a damaged database with an empty one, and logs the `consequence`.
-    ///
-    /// # Errors
-    /// As [`open_exclusive`].
     pub fn open_or_reset(file: &Path, durability: Durability, consequence: &str) -> rusqlite::Result<Self> {
         match Self::open(file, durability) {
             Err(error) if is_damage(&error) => {
@@ -120,7 +117,6 @@ impl Drop for ChecksumRecorder {
 }
 
 /// Whether an error says that a database is damaged.
-#[must_use]
 pub fn is_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }

@@ -71,7 +71,6 @@ impl fmt::Display for Series {
 }
 
 /// The directory name for the descriptions of the copy at a path of its Storage.
-#[must_use]
 pub fn key(path: &str) -> String {
     short_hash(path, 32)
 }
@@ -305,9 +304,6 @@ pub struct Stored {
 }
 
 /// Reads a series, and puts its blocks into `blocks`.
-///
-/// # Errors
-/// If the Storage or the block store fails.
 pub async fn read(
     storage: &Location,
     key: &str,

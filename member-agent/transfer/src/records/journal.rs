@@ -154,7 +154,6 @@ impl Journal {
     }
 
     /// The journal's file. The listings of running jobs are kept beside it.
-    #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
     }
@@ -191,9 +190,6 @@ impl Journal {
     }
 
     /// The jobs whose ids begin with `prefix`.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn jobs_beginning_with(&self, prefix: &str) -> Result<Vec<String>, TransferError> {
         self.with("read jobs", |connection| {
             let mut statement = connection.prepare_cached("SELECT job FROM jobs WHERE job >= ?1 AND job < ?2")?;
@@ -276,25 +272,16 @@ impl Journal {
     }
 
     /// Whether the job may have written to its target.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn has_started(&self, job: &str) -> Result<bool, TransferError> {
         Ok(self.job(job)?.is_some())
     }
 
     /// Whether the job's copy is complete and visible.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn is_done(&self, job: &str) -> Result<bool, TransferError> {
         Ok(matches!(self.job(job)?, Some((_, _, Stage::Done(_)))))
     }
 
     /// The manifest root of a job whose copy is verified.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn verified_root(&self, job: &str) -> Result<Option<Root>, TransferError> {
         let Some((_, _, Stage::Committing(report) | Stage::Done(report))) = self.job(job)? else { return Ok(None) };
         let report: serde_json::Value = serde_json::from_str(&report).unwrap_or_default();
@@ -302,9 +289,6 @@ impl Journal {
     }
 
     /// Whether the job has a file or an upload at its target.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn has_progress(&self, job: &str) -> Result<bool, TransferError> {
         self.with("read progress", |connection| {
             let sql = "SELECT EXISTS (SELECT 1 FROM files WHERE job = ?1 AND kind <> 1

@@ -75,7 +75,6 @@ pub struct OpenMount {
 
 impl OpenMount {
     /// A path of the dataset as the backend knows it.
-    #[must_use]
     pub fn below(&self, path: &RelativePath) -> RelativePath {
         let below = path.strip_prefix(&self.path).or_else(|| raw_keys::unmounted(&self.path, path));
         below.unwrap_or_else(|| path.clone())
@@ -94,9 +93,6 @@ pub(crate) fn lists_raw_keys(mounts: &[OpenMount]) -> bool {
 }
 
 /// The mode of the dataset's top directory, which no manifest describes, if a source is mounted there and records one.
-///
-/// # Errors
-/// Backend errors.
 pub async fn top_mode(mounts: &[OpenMount]) -> Result<Option<u32>, TransferError> {
     let Some(top) = mounts.iter().find(|mount| mount.path.is_root()) else { return Ok(None) };
     top.backend.directory_mode(&top.path).await
@@ -159,9 +155,6 @@ pub struct Listing {
 
 impl Listing {
     /// A new, empty listing in `file`, replacing any existing one.
-    ///
-    /// # Errors
-    /// When the file cannot be created.
     pub fn create(file: &Path) -> Result<Self, TransferError> {
         match std::fs::remove_file(file) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -189,9 +182,6 @@ impl Listing {
     }
 
     /// Opens an existing listing.
-    ///
-    /// # Errors
-    /// When the file cannot be opened.
     pub fn open(file: &Path) -> Result<Self, TransferError> {
         let open = || {
             // Only one connection writes a listing, so no statement needs to lock the file or to look for changes in it.
@@ -217,7 +207,6 @@ impl Listing {
     }
 
     /// The listing's database file.
-    #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
     }
@@ -248,9 +237,6 @@ impl Listing {
     }
 
     /// Lists each mount with its `source_detail`, which needs no request for single objects.
-    ///
-    /// # Errors
-    /// As [`Listing::of`].
     pub fn of_sources<'a>(file: &'a Path, mounts: &'a [OpenMount]) -> BoxFuture<'a, Result<Self, TransferError>> {
         Self::list(file, mounts, None, IGNORE_PAGES)
     }
@@ -475,9 +461,6 @@ impl Listing {
     }
 
     /// Adds or replaces entries.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn put(&self, rows: &[Listed]) -> Result<(), TransferError> {
         self.with("write listing", |connection| {
             let transaction = connection.transaction()?;
@@ -500,9 +483,6 @@ impl Listing {
     }
 
     /// Up to a page of entries after `after` in path order.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn page(&self, after: Option<&RelativePath>) -> Result<Vec<Listed>, TransferError> {
         self.with("read listing", |connection| {
             let mut statement = connection.prepare_cached(
@@ -514,9 +494,6 @@ impl Listing {
     }
 
     /// One entry.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn get(&self, path: &RelativePath) -> Result<Option<Listed>, TransferError> {
         self.with("read listing", |connection| {
             connection
@@ -529,9 +506,6 @@ impl Listing {
     }
 
     /// How many files and links are listed, and their bytes.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn sums(&self) -> Result<Totals, TransferError> {
         self.with("read listing", |connection| {
             let sql = if self.tracks_changes { "SELECT * FROM sums" } else { SUMS };
@@ -543,9 +517,6 @@ impl Listing {
     }
 
     /// Whether something is listed below `path`.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn has_children(&self, path: &RelativePath) -> Result<bool, TransferError> {
         Ok(self.path_after(path)?.is_some_and(|next| next.strip_prefix(path).is_some()))
     }

@@ -189,7 +189,6 @@ fn split_last(path: &str) -> (&str, &str) {
 }
 
 /// The directory of the table, if the path is a commit that creates a version.
-#[must_use]
 pub fn table_of_commit(path: &RelativePath) -> Option<RelativePath> {
     Commit::at(path).filter(|commit| commit.role.version().is_some()).map(|commit| commit.table)
 }

@@ -116,7 +116,6 @@ fn cut(text: &mut String) {
 
 impl Record {
     /// Creates the record that follows the record whose head is `previous`.
-    #[must_use]
     pub fn after(previous: &Head, revision: u64, entry: Entry) -> Self {
         let mut record = Self {
             sequence: previous.sequence + 1,
@@ -130,7 +129,6 @@ impl Record {
     }
 
     /// The checkpoint entry for the pruned records up to `last`.
-    #[must_use]
     pub fn checkpoint(last: &Head, time: Timestamp) -> Entry {
         Entry {
             time,
@@ -145,19 +143,16 @@ impl Record {
     }
 
     /// The record's sequence number and hash.
-    #[must_use]
     pub fn head(&self) -> Head {
         Head { sequence: self.sequence, hash: self.hash }
     }
 
     /// Computes the hash from the record's contents. It equals `hash` unless the record was changed.
-    #[must_use]
     pub fn computed(&self) -> Hash {
         *blake3::hash(&self.canonical()).as_bytes()
     }
 
     /// The bytes that are hashed.
-    #[must_use]
     pub fn canonical(&self) -> Vec<u8> {
         let Self { sequence, revision, entry, previous, hash: _ } = self;
         let Entry {

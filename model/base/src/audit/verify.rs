@@ -38,13 +38,11 @@ pub struct Verifier {
 
 impl Verifier {
     /// Creates a verifier that also checks a previously saved head, if given.
-    #[must_use]
     pub fn new(noted: Option<Head>) -> Self {
         Self { noted: noted.into_iter().collect(), ..Self::default() }
     }
 
     /// The last record seen.
-    #[must_use]
     pub fn last(&self) -> Head {
         self.last.unwrap_or(Head::START)
     }

@@ -49,13 +49,11 @@ impl Capabilities {
     pub const OBJECTS: Self = Self { layout: Layout::Objects, ..Self::TREE };
 
     /// Whether the layout is [`Layout::Directories`].
-    #[must_use]
     pub fn has_directories(self) -> bool {
         self.layout == Layout::Directories
     }
 
     /// The time that a file has after it was written with `mtime_ns`.
-    #[must_use]
     pub fn stored_time(self, mtime_ns: i64) -> i64 {
         const SECOND: i64 = 1_000_000_000;
         if self.has_whole_seconds { (mtime_ns / SECOND).clamp(0, u32::MAX.into()) * SECOND } else { mtime_ns }

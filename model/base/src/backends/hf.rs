@@ -18,7 +18,6 @@ pub struct RepositoryPath {
 
 impl RepositoryPath {
     /// Parses what follows `hf://`; `None` if that names no repository.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let all: Vec<&str> = text.strip_suffix('/').unwrap_or(text).split('/').collect();
         let kind = ["models", "datasets", "spaces"].into_iter().find(|kind| *kind == all[0]);

@@ -164,32 +164,27 @@ impl Backend {
     }
 
     /// The option of this name, if the backend reads it.
-    #[must_use]
     pub fn option(&self, name: &str) -> Option<&'static BackendOption> {
         self.options().find(|option| option.name == name)
     }
 
     /// Whether the backend can be a Storage.
-    #[must_use]
     pub fn is_writable(&self) -> bool {
         self.writes != Writes::Nothing
     }
 
     /// Whether the backend accepts the option `credentials=agent`.
-    #[must_use]
     pub fn takes_agent_credentials(&self) -> bool {
         self.option("credentials").is_some()
     }
 
     /// Whether a mount of this scheme may be written in an external engine's own syntax. That holds for every scheme that
     /// an earlier release did not know, since that release left it to the engines.
-    #[must_use]
     pub fn is_shared_with_engines(&self) -> bool {
         self.feature.is_some()
     }
 
     /// Whether the text between `://` and `@` is a name that belongs to the location, and no credential.
-    #[must_use]
     pub fn is_name_before_at(&self, text: &str) -> bool {
         match self.authority {
             Authority::BucketAtHost(_) | Authority::UserAtHost => !text.contains(':'),
@@ -219,7 +214,6 @@ impl Backend {
 
 impl BackendOption {
     /// Whether the option's value must come from a Secret.
-    #[must_use]
     pub fn is_secret(&self) -> bool {
         self.secrecy != Secrecy::None
     }
@@ -227,7 +221,6 @@ impl BackendOption {
 
 impl BucketRule {
     /// Whether the store allows this name.
-    #[must_use]
     pub fn allows(&self, name: &str) -> bool {
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
         (3..=63).contains(&name.len())
@@ -238,7 +231,6 @@ impl BucketRule {
     }
 
     /// Describes the rule for an error message.
-    #[must_use]
     pub fn describe(&self) -> String {
         let mut text = "3 to 63 lower-case letters, digits".to_owned();
         for (at, mark) in self.punctuation.char_indices() {

@@ -20,7 +20,6 @@ pub struct ColumnChange {
 }
 
 /// Compares each table with the one that it has come from. All columns of a new table count as added.
-#[must_use]
 pub fn between(old: &Contents, new: &Contents) -> Vec<ColumnChange> {
     let mut changes = Vec::new();
     let mut continued = BTreeSet::new();

@@ -36,13 +36,11 @@ pub struct ReportedCause {
 }
 
 impl ReportedCause {
-    #[must_use]
     pub fn has_reason(&self, reason: FileReason) -> bool {
         FileReason::named(&self.reason) == Some(reason)
     }
 
     /// The pronoun for the entries, in a remedy.
-    #[must_use]
     pub const fn pronoun(&self) -> &'static str {
         if self.count == 1 { "it" } else { "them" }
     }

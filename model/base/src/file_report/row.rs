@@ -44,13 +44,11 @@ pub enum FileReason {
 
 impl FileReason {
     /// The reason with this name. `None` for a reason of a later release.
-    #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         serde_json::from_value(name.into()).ok()
     }
 
     /// Whether a file with this reason prevents an operation from ending as Complete.
-    #[must_use]
     pub const fn is_failure(self) -> bool {
         matches!(
             self,
@@ -65,7 +63,6 @@ impl FileReason {
     }
 
     /// Whether a row with this reason names a difference between two places, and not work that was or would be done.
-    #[must_use]
     pub const fn is_difference(self) -> bool {
         self.outcome().is_some()
     }
@@ -84,7 +81,6 @@ impl FileReason {
     }
 
     /// Whether a file with this reason is, or was, at the source and is deliberately missing from the result.
-    #[must_use]
     pub const fn is_left_out(self) -> bool {
         matches!(self, Self::Unsupported | Self::Vanished | Self::Busy)
     }
@@ -100,7 +96,6 @@ pub struct ReportedFile {
 }
 
 impl ReportedFile {
-    #[must_use]
     pub fn new(path: impl ToString, reason: FileReason, message: impl ToString) -> Self {
         Self { path: path.to_string(), reason, message: message.to_string() }
     }

@@ -171,7 +171,6 @@ pub enum DecodeError {
 
 impl Item {
     /// The entry without the reference to the blocks below.
-    #[must_use]
     pub fn entry(&self) -> Entry {
         match self {
             Item::File(file) => Entry::File(*file),
@@ -181,7 +180,6 @@ impl Item {
     }
 
     /// The totals of the entry, including its subtree.
-    #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
             Item::Directory { block, .. } => self.entry().totals().plus(block.totals),
@@ -192,7 +190,6 @@ impl Item {
 
 impl Node {
     /// The totals of this block's subtree.
-    #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
             Node::Page(entries) => entries.iter().fold(Totals::default(), |sum, entry| sum.plus(entry.item.totals())),
@@ -203,7 +200,6 @@ impl Node {
     }
 
     /// The blocks directly below this one.
-    #[must_use]
     pub fn below(&self) -> Vec<BlockHash> {
         match self {
             Node::Index { children, .. } => children.iter().map(|child| child.block.hash).collect(),
@@ -218,7 +214,6 @@ impl Node {
     }
 
     /// The canonical bytes.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         match self {

@@ -100,7 +100,6 @@ impl Open {
 }
 
 /// The root and the only block of the tree without entries, with which a first version is compared.
-#[must_use]
 pub fn empty_tree() -> (Root, bytes::Bytes) {
     let block = seal_page(0, &[]);
     (BlockHash::of(&block).into(), block.into())
@@ -188,9 +187,6 @@ where
     }
 
     /// Completes the tree.
-    ///
-    /// # Errors
-    /// When the sink fails.
     pub fn finish(mut self) -> Result<Built, BuildError<E>> {
         self.close_to(1)?;
         let block = self.seal(0)?;

@@ -22,7 +22,6 @@ pub struct Difference {
 
 impl Difference {
     /// The user-visible difference: a digest on only one side is not a change. `None` if nothing else differs.
-    #[must_use]
     pub fn ignoring_unknown_digests(mut self) -> Option<Self> {
         if let Change::Changed { before: Entry::File(before), after: Entry::File(after), what } = &mut self.change
             && (before.digest.is_none() || after.digest.is_none())
@@ -72,7 +71,6 @@ pub enum Aspect {
 }
 
 /// What differs between two entries; empty when they are equal.
-#[must_use]
 pub fn aspects(before: &Entry, after: &Entry) -> Vec<Aspect> {
     match (before, after) {
         (Entry::File(before), Entry::File(after)) => [
@@ -103,9 +101,6 @@ pub fn aspects(before: &Entry, after: &Entry) -> Vec<Aspect> {
 }
 
 /// Calls `visit` with each difference between `before` and `after`, in path order, until `visit` returns `Break`.
-///
-/// # Errors
-/// When a block that is needed is missing or not valid.
 pub fn diff<G, V>(before: Root, after: Root, get: &G, visit: &mut V) -> Result<ControlFlow<()>, ReadError>
 where
     G: Fn(&BlockHash) -> Option<Bytes>,
@@ -130,16 +125,12 @@ pub struct Differences {
 
 impl Differences {
     /// Creates the iterator without reading any block yet.
-    #[must_use]
     pub fn new(before: Root, after: Root) -> Self {
         let top = |root: Root| Cursor::new(root.block(), Totals::default());
         Self { open: vec![(RelativePath::root(), top(before), top(after))] }
     }
 
     /// The next difference.
-    ///
-    /// # Errors
-    /// When a block that is needed is missing or not valid.
     pub fn next<G: Fn(&BlockHash) -> Option<Bytes>>(&mut self, get: &G) -> Result<Option<Difference>, ReadError> {
         while let Some((directory, left, right)) = self.open.last_mut() {
             let (take_left, take_right) = match (left.peek(), right.peek()) {

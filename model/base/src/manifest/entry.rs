@@ -52,7 +52,6 @@ pub struct Totals {
 
 impl Totals {
     /// Adds two totals. The addition saturates, so that malicious blocks cannot cause an overflow.
-    #[must_use]
     pub fn plus(self, other: Totals) -> Totals {
         Totals {
             files: self.files.saturating_add(other.files),
@@ -67,19 +66,16 @@ impl Entry {
     pub const DIRECTORY: Self = Self::Directory { mode: DIRECTORY_MODE };
 
     /// Whether the entry is a directory, of any mode.
-    #[must_use]
     pub const fn is_directory(&self) -> bool {
         matches!(self, Self::Directory { .. })
     }
 
     /// The digest of a file, if it is known.
-    #[must_use]
     pub const fn digest(&self) -> Option<Digest> {
         if let Self::File(file) = self { file.digest } else { None }
     }
 
     /// The entry without its digest, which is how a listing reports it.
-    #[must_use]
     pub fn without_digest(&self) -> Self {
         match self {
             Self::File(file) => Self::File(File { digest: None, ..*file }),
@@ -88,7 +84,6 @@ impl Entry {
     }
 
     /// What this entry adds to the totals of its tree.
-    #[must_use]
     pub fn totals(&self) -> Totals {
         match self {
             Entry::File(file) => Totals { files: 1, dirs: 0, bytes: file.size },

@@ -28,7 +28,6 @@ pub enum HashError {
 }
 
 /// The first `digits` hex digits of a text's hash, for names and revisions.
-#[must_use]
 pub fn short_hash(text: &str, digits: usize) -> String {
     BlockHash::of(text.as_bytes()).to_string().chars().take(digits).collect()
 }
@@ -58,19 +57,16 @@ macro_rules! hash_newtype {
 
         impl $name {
             /// From raw bytes.
-            #[must_use]
             pub const fn from_bytes(bytes: [u8; 32]) -> Self {
                 Self(bytes)
             }
 
             /// The raw bytes.
-            #[must_use]
             pub const fn as_bytes(&self) -> &[u8; 32] {
                 &self.0
             }
 
             /// The BLAKE3 of `data`.
-            #[must_use]
             pub fn of(data: &[u8]) -> Self {
                 Self(*blake3::hash(data).as_bytes())
             }
@@ -125,7 +121,6 @@ hash_newtype! {
 
 impl Root {
     /// The topmost block of the tree.
-    #[must_use]
     pub const fn block(self) -> BlockHash {
         BlockHash(self.0)
     }

@@ -15,9 +15,6 @@ const MAX_LINKS: usize = 40;
 
 /// Resolves the links in a path, and returns the path of the file or directory that it leads to. `None` if the target
 /// is missing or outside the tree, or the links form a loop.
-///
-/// # Errors
-/// When a block is missing or not valid.
 pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
     root: Root,
     path: &RelativePath,
@@ -46,9 +43,6 @@ pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
 }
 
 /// The files and directories that can be reached at or below `paths`, as paths without links.
-///
-/// # Errors
-/// When a block is missing or not valid.
 pub fn reachable<G: Fn(&BlockHash) -> Option<Bytes>>(
     root: Root,
     paths: &[RelativePath],

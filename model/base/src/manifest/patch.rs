@@ -30,9 +30,6 @@ pub enum PatchError<E: std::error::Error + 'static> {
 
 /// Applies edits, which are in path order, to the tree `base`. `sink` receives the blocks that are built, children
 /// first.
-///
-/// # Errors
-/// See [`PatchError`].
 pub fn patch<E: std::error::Error + 'static>(
     base: Root,
     edits: &[Edit],
@@ -51,9 +48,6 @@ pub fn patch<E: std::error::Error + 'static>(
 
 /// The edits that take a path and everything below it out of a tree; none if the tree lacks the path. They end after
 /// `limit` entries below the path.
-///
-/// # Errors
-/// If the tree cannot be read.
 pub fn removal(
     root: Root,
     path: &RelativePath,

@@ -119,7 +119,6 @@ pub fn check_name(name: &str) -> Result<(), PathError> {
 
 impl RelativePath {
     /// The root of the dataset.
-    #[must_use]
     pub const fn root() -> Self {
         Self(String::new())
     }
@@ -147,13 +146,11 @@ impl RelativePath {
     }
 
     /// Whether this is the root of the dataset.
-    #[must_use]
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The text; empty for the root.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -164,19 +161,16 @@ impl RelativePath {
     }
 
     /// Number of components.
-    #[must_use]
     pub fn depth(&self) -> usize {
         self.components().count()
     }
 
     /// The last component; `None` for the root.
-    #[must_use]
     pub fn name(&self) -> Option<&str> {
         self.components().next_back()
     }
 
     /// The directory that contains this path; `None` for the root.
-    #[must_use]
     pub fn parent(&self) -> Option<RelativePath> {
         if self.is_root() {
             return None;
@@ -206,7 +200,6 @@ impl RelativePath {
     }
 
     /// This path relative to `directory`; `None` if the path is not at or below `directory`.
-    #[must_use]
     pub fn strip_prefix(&self, directory: &RelativePath) -> Option<RelativePath> {
         if directory.is_root() {
             return Some(self.clone());
@@ -220,7 +213,6 @@ impl RelativePath {
 
     /// A key whose byte order is the order of paths, for stores that sort bytes. Each `/` becomes a NUL byte, which no
     /// name contains, so the separator sorts before every other character.
-    #[must_use]
     pub fn sort_key(&self) -> Vec<u8> {
         self.0.bytes().map(|byte| if byte == b'/' { 0 } else { byte }).collect()
     }

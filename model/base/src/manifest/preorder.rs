@@ -23,7 +23,6 @@ pub struct IndexedEntry {
 }
 
 /// The number of entries in the item's subtree, including itself.
-#[must_use]
 pub fn weight(item: &Item) -> u64 {
     let totals = item.totals();
     totals.files.saturating_add(totals.dirs)
@@ -47,9 +46,6 @@ where
 }
 
 /// The root as a directory.
-///
-/// # Errors
-/// When its block is missing or not valid.
 pub fn root_item<N>(root: Root, nodes: &N) -> Result<Item, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
@@ -102,9 +98,6 @@ where
 }
 
 /// Looks up `name` in the directory with pre-order index `preorder`. Returns the entry and its index.
-///
-/// # Errors
-/// As [`by_preorder`].
 pub fn child<N>(directory: &BlockRef, preorder: u64, name: &str, nodes: &N) -> Result<Option<(u64, Item)>, ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
@@ -132,9 +125,6 @@ where
 
 /// Visits the entries of the directory with pre-order index `preorder`, each with its own index, starting at the first
 /// whose subtree reaches `from`.
-///
-/// # Errors
-/// As [`by_preorder`].
 pub fn entries<N, V>(directory: &BlockRef, preorder: u64, from: u64, nodes: &N, visit: &mut V) -> Result<(), ReadError>
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,

@@ -192,17 +192,11 @@ impl Cursor {
 }
 
 /// The totals of a tree: its files, directories and bytes.
-///
-/// # Errors
-/// When the topmost block is missing or not valid.
 pub fn totals<G: Fn(&BlockHash) -> Option<Bytes>>(root: Root, get: &G) -> Result<Totals, ReadError> {
     load(get, &root.block()).map(|node| node.totals())
 }
 
 /// The entry at `path`, if any; the root itself is a directory.
-///
-/// # Errors
-/// When a block on the way is missing or not valid.
 pub fn lookup<G: Fn(&BlockHash) -> Option<Bytes>>(
     root: Root,
     path: &RelativePath,
@@ -225,9 +219,6 @@ pub fn lookup<G: Fn(&BlockHash) -> Option<Bytes>>(
 }
 
 /// Lists up to `limit` entries of the directory `dir`, starting after the name `after`.
-///
-/// # Errors
-/// When `dir` is not a directory, or a block is missing or not valid.
 pub fn list<G: Fn(&BlockHash) -> Option<Bytes>>(
     root: Root,
     dir: &RelativePath,

@@ -42,13 +42,11 @@ impl Renames {
     }
 
     /// The previous path of an added file, if the file was only renamed.
-    #[must_use]
     pub fn old_path(&self, added: &RelativePath) -> Option<&RelativePath> {
         self.by_new_path.get(added)
     }
 
     /// Whether a removed file was only renamed.
-    #[must_use]
     pub fn is_old_path(&self, removed: &RelativePath) -> bool {
         self.old_paths.contains(removed)
     }

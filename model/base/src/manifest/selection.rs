@@ -10,7 +10,6 @@ use super::path::RelativePath;
 pub struct Selection(BTreeSet<String>);
 
 impl Selection {
-    #[must_use]
     pub fn new(paths: &[RelativePath]) -> Self {
         if paths.iter().any(RelativePath::is_root) {
             return Self::default();
@@ -19,7 +18,6 @@ impl Selection {
     }
 
     /// Whether a path is selected itself, or is below a selected directory.
-    #[must_use]
     pub fn contains(&self, path: &RelativePath) -> bool {
         let path = path.as_str();
         let mut ancestors = path.match_indices('/').map(|(end, _)| &path[..end]);
@@ -27,7 +25,6 @@ impl Selection {
     }
 
     /// Whether a directory or something below it is selected.
-    #[must_use]
     pub fn intersects(&self, directory: &RelativePath) -> bool {
         // In ASCII, `0` directly follows `/`. So this range contains exactly the paths that begin with the directory
         // and a slash.

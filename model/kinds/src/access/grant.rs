@@ -19,7 +19,6 @@ pub enum Ungranted {
 
 /// Returns the permissions in `requested` that `owned` lacks, or `None` if all are covered. As in Kubernetes, each
 /// combination of verb, group, resource and name must be covered by a single owned rule.
-#[must_use]
 pub fn ungranted(owned: &[&PolicyRule], requested: &[PolicyRule]) -> Option<Ungranted> {
     let parts = requested.iter().map(count).fold(0_usize, usize::saturating_add);
     if parts > MAX_PARTS {

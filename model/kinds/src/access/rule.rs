@@ -76,7 +76,6 @@ impl fmt::Display for Action<'_> {
 
 impl PolicyRule {
     /// Whether this rule allows the action.
-    #[must_use]
     pub fn allows(&self, action: Action<'_>) -> bool {
         has(&self.verbs, action.verb)
             && match action.on {

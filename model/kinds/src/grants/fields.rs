@@ -36,19 +36,16 @@ const PLACES: [&str; 17] = [
 const PATH_OPTIONS: [&str; 6] = ["file", "keytab", "private_key", "credential.path", "cache-dir", "bucket"];
 
 /// Whether objects of this kind can need a grant.
-#[must_use]
 pub fn names_places(kind: &str) -> bool {
     kind.starts_with("Data") || kind.ends_with("Runtime") || ["Placement", "CopyRule"].contains(&kind)
 }
 
 /// Whether an update changes which data goes where.
-#[must_use]
 pub fn changes_places(kind: &str, old: &Value, new: &Value) -> bool {
     PLACES.iter().any(|field| old["spec"][field] != new["spec"][field]) || needs(kind, old) != needs(kind, new)
 }
 
 /// The places that an object's spec and metadata name, regardless of who created the object.
-#[must_use]
 pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
     let metadata = &object["metadata"];
     let namespace = text(&metadata["namespace"]).unwrap_or_default();
@@ -67,7 +64,6 @@ pub fn needs(kind: &str, object: &Value) -> Vec<Need> {
 
 /// The locations for which a spec declares a cloud or region. Each array has the location's address fields, followed by
 /// its cloud and region.
-#[must_use]
 pub fn declared_sites(spec: &Value) -> Vec<[&Value; 6]> {
     let ends = [&spec["from"]["externalStorage"], &spec["to"]["externalStorage"]];
     let declared = items(&spec["mounts"]).chain(ends).filter(|it| text(&it["cloud"]).or(text(&it["region"])).is_some());
@@ -79,7 +75,6 @@ pub fn declared_sites(spec: &Value) -> Vec<[&Value; 6]> {
 }
 
 /// The path on the agent's machine that an option names, if any.
-#[must_use]
 pub fn option_path<'a>(key: &str, value: &'a str) -> Option<&'a str> {
     if let Some(database) = value.trim().strip_prefix("sqlite3://") {
         // SQLite writes its journal beside the database.

@@ -35,7 +35,6 @@ pub enum Need {
 
 impl Need {
     /// The grant that a copy of this dataset needs at a path in a Storage.
-    #[must_use]
     pub fn copy((namespace, dataset): (&str, &str), storage: &str, path: &str) -> Self {
         let (storage, path) = (storage.to_owned(), path.trim_matches('/').to_owned());
         if prefix_owner(&path) == namespace && !path.split('/').any(|part| part == "..") {
@@ -86,14 +85,12 @@ impl fmt::Display for Need {
 }
 
 /// The command that grants these needs.
-#[must_use]
 pub fn command(namespace: &str, needs: &[Need]) -> String {
     let flags: BTreeSet<String> = needs.iter().map(Need::flag).collect();
     format!("fluvial namespace allow {namespace} {}", Vec::from_iter(flags).join(" "))
 }
 
 /// The needs as part of a sentence.
-#[must_use]
 pub fn listed(needs: &[Need]) -> String {
     needs.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -80,7 +80,6 @@ pub struct AccessGrantStatus {}
 
 impl AccessGrant {
     /// The grant [`OPEN`], as it is created for a new fleet.
-    #[must_use]
     pub fn open() -> Self {
         let all = || vec![ALL.to_owned()];
         let spec = AccessGrantSpec {
@@ -98,7 +97,6 @@ impl AccessGrant {
 
 impl AccessGrantSpec {
     /// Whether the grant lets its namespaces use everything.
-    #[must_use]
     pub fn is_unlimited(&self) -> bool {
         [&self.clusters, &self.storages, &self.repositories].iter().all(|names| names.iter().any(|name| name == ALL))
             && self.folders.iter().any(|it| it.cluster == ALL && it.path == "/")
@@ -106,7 +104,6 @@ impl AccessGrantSpec {
     }
 
     /// Whether every namespace may use everything.
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.namespaces.iter().any(|name| name == ALL) && self.is_unlimited()
     }

@@ -75,7 +75,6 @@ pub struct Retention {
 
 impl Retention {
     /// Parses `keepWithin`; `None` unless it is a positive duration.
-    #[must_use]
     pub fn within(&self) -> Option<SignedDuration> {
         let text = self.keep_within.trim();
         let days = |text: &str| text.strip_suffix('d')?.parse::<i64>().ok()?.checked_mul(86_400);
@@ -157,14 +156,12 @@ pub struct BackupRepositoryStatus {
 impl BackupRepository {
     /// Whether backups must skip the retention, because the hub was restored and no user has confirmed the retention
     /// since.
-    #[must_use]
     pub fn is_retention_paused(&self) -> bool {
         let restored = self.status.as_ref().and_then(|status| status.restored_generation);
         self.spec.retention.is_some() && restored == Some(self.metadata.generation)
     }
 
     /// The value of an annotation; empty if it is absent.
-    #[must_use]
     pub fn annotation(&self, annotation: &str) -> &str {
         self.metadata.annotations.get(annotation).map_or("", String::as_str)
     }

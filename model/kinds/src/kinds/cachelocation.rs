@@ -88,7 +88,6 @@ pub struct ClaimProblem {
 
 impl ClaimProblem {
     /// The problem as a sentence about a dataset in a cluster.
-    #[must_use]
     pub fn describe(&self, dataset: &str, cluster: &str) -> String {
         format!("pods in {cluster} cannot mount {dataset}: {}", self.message)
     }
@@ -126,7 +125,6 @@ pub struct VersionCacheStatus {
 
 impl CacheLocationStatus {
     /// How many bytes are cached of the version with this root. `None` if the cache does not hold that version.
-    #[must_use]
     pub fn cached_bytes_of(&self, root: &str) -> Option<u64> {
         let pinned = self.versions.iter().map(|version| (&version.root, version.cached_bytes));
         let mut all = std::iter::once((&self.root, self.cached_bytes)).chain(pinned);
@@ -134,7 +132,6 @@ impl CacheLocationStatus {
     }
 
     /// Whether the status takes a Placement with these paths into account.
-    #[must_use]
     pub fn covers(&self, paths: &[String]) -> bool {
         let covered: BTreeSet<&str> = self.paths.iter().map(String::as_str).collect();
         covered.is_empty() || (!paths.is_empty() && paths.iter().all(|path| covered.contains(path.trim_matches('/'))))

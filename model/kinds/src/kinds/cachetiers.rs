@@ -28,7 +28,6 @@ pub struct CacheTiers {
 
 impl CacheTiers {
     /// The total capacity of all tiers; `None` if no quota is set.
-    #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         let quotas = self.levels.iter().flatten().flat_map(|level| {
             let one = level.process_memory.iter().map(|memory| &memory.quota);

@@ -105,7 +105,6 @@ pub enum ClusterState {
 }
 
 impl ClusterState {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -250,25 +249,21 @@ impl Resource for Cluster {
 
 impl Cluster {
     /// The labels, for selectors.
-    #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
         &self.metadata.labels
     }
 
     /// Whether `fluvial up` runs the cluster's agent, which then has the cloud identity of the administrator.
-    #[must_use]
     pub fn has_local_identity(&self) -> bool {
         self.metadata.annotations.get(LOCAL_ANNOTATION).is_some_and(|value| value == "true")
     }
 
     /// The state, `Pending` if never reported.
-    #[must_use]
     pub fn state(&self) -> ClusterState {
         self.status.as_ref().map_or(ClusterState::Pending, |s| s.state)
     }
 
     /// The boot ID and mount namespace of the cluster's agent, if the agent has reported them.
-    #[must_use]
     pub fn machine(&self) -> Option<&str> {
         self.status.as_ref().map(|status| status.machine.as_str()).filter(|machine| !machine.is_empty())
     }

@@ -48,7 +48,6 @@ pub struct ClusterIssuerStatus {}
 
 impl ClusterIssuerSpec {
     /// If `issuer` matches, the segments that stand where the pattern has a `*`.
-    #[must_use]
     pub fn wildcard_segments<'a>(&self, issuer: &'a str) -> Option<Vec<&'a str>> {
         if self.issuer.split('/').count() != issuer.split('/').count() {
             return None;
@@ -69,7 +68,6 @@ impl ClusterIssuerSpec {
     }
 
     /// The `sub` claim of the agent's tokens.
-    #[must_use]
     pub fn subject(&self) -> String {
         let account = if self.service_account.is_empty() { DEFAULT_SERVICE_ACCOUNT } else { &self.service_account };
         format!("system:serviceaccount:{}", account.replace('/', ":"))

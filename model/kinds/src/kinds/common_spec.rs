@@ -54,13 +54,11 @@ pub enum Policy {
 
 impl CommonSpec {
     /// The recurrence; `None` if the operation runs once.
-    #[must_use]
     pub fn repetition(&self) -> Option<Repetition> {
         Repetition::of(&self.policy, &self.schedule, self.trigger.as_ref()).map(|it| it.suspended_if(self.pause))
     }
 
     /// The settings of one run of a recurring operation.
-    #[must_use]
     pub fn of_run(&self) -> Self {
         Self { pause: false, policy: String::new(), schedule: String::new(), trigger: None, ..self.clone() }
     }

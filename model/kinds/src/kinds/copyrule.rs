@@ -104,13 +104,11 @@ impl StorageChoice {
     }
 
     /// Whether a Storage is selected by its name or by a label that it has, and not just because nothing excludes it.
-    #[must_use]
     pub fn asks_for(&self, storage: &ObjectMeta) -> bool {
         let needs_its_label = |it: &LabelSelector| it.matches(&storage.labels) && !it.matches(&BTreeMap::new());
         self.names.contains(&storage.name) || self.selector.as_ref().is_some_and(needs_its_label)
     }
 
-    #[must_use]
     pub fn includes(&self, storage: &ObjectMeta) -> bool {
         self.is_any()
             || self.names.contains(&storage.name)
@@ -189,18 +187,15 @@ pub struct PlannedCopy {
 }
 
 impl CopyRuleSpec {
-    #[must_use]
     pub fn replace_after(&self) -> SignedDuration {
         duration(self.replace_after.as_ref()).unwrap_or(DEFAULT_REPLACE_AFTER)
     }
 
-    #[must_use]
     pub fn verify_every(&self) -> SignedDuration {
         duration(self.verify_every.as_ref()).unwrap_or(DEFAULT_VERIFY_EVERY)
     }
 
     /// For how long restore points are kept.
-    #[must_use]
     pub fn keep_seconds(&self) -> u32 {
         let keep = duration(self.keep.as_ref()).unwrap_or(DEFAULT_KEEP);
         if self.keeps_none() { 0 } else { u32::try_from(keep.as_secs()).unwrap_or(u32::MAX) }
@@ -226,7 +221,6 @@ impl CopyRuleSpec {
         self.keep.as_ref().is_some_and(|text| ["0", "0s", "0m", "0h", "0d"].contains(&text.trim()))
     }
 
-    #[must_use]
     pub fn interval(&self) -> Option<SignedDuration> {
         duration(self.interval.as_ref())
     }
@@ -234,7 +228,6 @@ impl CopyRuleSpec {
 
 impl CopyRule {
     /// Identifies this rule and the generation of its spec, as a dataset's status records them.
-    #[must_use]
     pub fn observed(&self) -> String {
         format!("{}/{}", self.metadata.uid, self.metadata.generation)
     }

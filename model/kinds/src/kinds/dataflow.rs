@@ -92,7 +92,6 @@ pub enum StepKind {
 
 impl StepKind {
     /// The API kind of the step's operation.
-    #[must_use]
     pub fn kind(self) -> Kind {
         match self {
             Self::DataLoad => Kind::of::<DataLoad>(),
@@ -172,7 +171,6 @@ pub enum StepPhase {
 
 impl StepPhase {
     /// Whether the phase is final, unless the flow is retried.
-    #[must_use]
     pub const fn has_ended(self) -> bool {
         !matches!(self, Self::Pending | Self::Running)
     }
@@ -215,14 +213,12 @@ pub struct DataFlowStatus {
 
 impl DataFlow {
     /// The name of the operation for one run of a step.
-    #[must_use]
     pub fn operation_name(&self, step: &str, run: u32) -> String {
         let name = format!("{}-{step}", self.metadata.name);
         if run > 1 { format!("{name}-{run}") } else { name }
     }
 
     /// The operation for a step's first run, unless it depends on the results of other steps.
-    #[must_use]
     pub fn first_operation(&self, step: &FlowStep) -> Option<Value> {
         let lookup = |reference: &str| Some(self.spec.parameters.get(reference.strip_prefix("parameters.")?)?.clone());
         let spec = substitution::fill(&Value::Object(step.spec.0.clone()), &lookup).ok()?;

@@ -125,7 +125,6 @@ pub struct DataLoadStatus {
 
 impl DataLoad {
     /// Namespace and name of the dataset that is loaded.
-    #[must_use]
     pub fn dataset(&self) -> (&str, &str) {
         let named = &self.spec.dataset;
         let namespace = if named.namespace.is_empty() { &self.metadata.namespace } else { &named.namespace };
@@ -133,7 +132,6 @@ impl DataLoad {
     }
 
     /// The manifest paths to load; empty means everything.
-    #[must_use]
     pub fn paths(&self) -> Vec<String> {
         let paths: Vec<String> =
             self.spec.target.iter().map(|target| target.path.trim_matches('/').to_owned()).collect();

@@ -74,7 +74,6 @@ pub enum MigrateMode {
 
 impl MigrateMode {
     /// Whether the mode writes a new copy into a directory of its own, instead of working on an existing copy.
-    #[must_use]
     pub const fn makes_new_copy(self) -> bool {
         matches!(self, Self::Copy | Self::Move)
     }
@@ -332,13 +331,11 @@ pub struct DataMigrateStatus {
 impl DataMigrate {
     /// Whether the operation keeps following its source. The dry run of a follower does not, because it ends after
     /// planning.
-    #[must_use]
     pub const fn follows(&self) -> bool {
         self.spec.follow.is_some() && !self.spec.common.dry_run
     }
 
     /// Namespace and name of the dataset that is migrated or imported into.
-    #[must_use]
     pub fn dataset(&self) -> Option<(&str, &str)> {
         let named = self.spec.from.dataset.as_ref().or(self.spec.to.dataset.as_ref())?;
         let namespace = if named.namespace.is_empty() { &self.metadata.namespace } else { &named.namespace };
@@ -346,20 +343,17 @@ impl DataMigrate {
     }
 
     /// The Storage that the dataset moves to.
-    #[must_use]
     pub fn target(&self) -> Option<&str> {
         self.spec.to.storage.as_ref().map(|s| s.name.as_str())
     }
 
     /// The target, if it is a PersistentVolumeClaim.
-    #[must_use]
     pub fn target_claim(&self) -> Option<&ExternalStorage> {
         self.spec.to.external_storage.as_ref().filter(|outside| outside.is_claim())
     }
 
     /// Whether the operation has `to.storages`. It then copies nothing itself, but starts one migration for each
     /// target.
-    #[must_use]
     pub fn fans_out(&self) -> bool {
         !self.spec.to.storages.is_empty()
     }
@@ -378,7 +372,6 @@ impl DataMigrate {
     }
 
     /// Whether both operations only add copies of the dataset, and do so in different places.
-    #[must_use]
     pub fn copies_beside(&self, other: &Self) -> bool {
         let only_adds = |it: &Self| it.spec.mode == MigrateMode::Copy && it.spec.to.dataset.is_none();
         let outside = self.spec.to.external_storage.as_ref().zip(other.spec.to.external_storage.as_ref());

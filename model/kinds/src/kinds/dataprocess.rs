@@ -86,13 +86,11 @@ pub struct ClaimedDataset {
 
 impl ClaimedDataset {
     /// The namespace and name of a dataset that is named with its namespace.
-    #[must_use]
     pub fn shared(&self) -> Option<(&str, &str)> {
         self.dataset.split_once('/')
     }
 
     /// Why `NAMESPACE/NAME` cannot be a dataset.
-    #[must_use]
     pub fn name_problem(&self) -> Option<String> {
         let (namespace, name) = self.shared()?;
         let of_namespace = NameRule::Dns1123Label.problem(namespace).map(|problem| format!("NAMESPACE {problem}"));
@@ -205,7 +203,6 @@ pub enum VolumeMode {
 
 impl DataProcess {
     /// The namespace and name of the process's main dataset.
-    #[must_use]
     pub fn dataset(&self) -> (&str, &str) {
         let named = &self.spec.dataset;
         let namespace = named.namespace.as_deref().filter(|namespace| !namespace.is_empty());
@@ -213,7 +210,6 @@ impl DataProcess {
     }
 
     /// The process's main dataset, in the same form as its additional datasets.
-    #[must_use]
     pub fn main_claim(&self) -> ClaimedDataset {
         let (namespace, name) = self.dataset();
         let claim = self.spec.own_claim();
@@ -225,7 +221,6 @@ impl DataProcess {
 
     /// The additional datasets. Only those of other namespaces keep the namespace in their names, and they are
     /// read-only.
-    #[must_use]
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let resolve = |claim: ClaimedDataset| match claim.shared() {
             Some((namespace, name)) if namespace == self.metadata.namespace && !name.contains('/') => {
@@ -238,13 +233,11 @@ impl DataProcess {
     }
 
     /// The main dataset, followed by the additional ones.
-    #[must_use]
     pub fn all_claims(&self) -> Vec<ClaimedDataset> {
         [self.main_claim()].into_iter().chain(self.claims()).collect()
     }
 
     /// Why the process cannot run in pods, whose claims are all in one namespace.
-    #[must_use]
     pub fn pods_refusal(&self) -> Option<String> {
         let mut claims = [self.main_claim()].into_iter().chain(self.spec.claims());
         let claim = claims.find(|claim| claim.shared().is_some())?;
@@ -280,7 +273,6 @@ impl DataProcess {
 
 impl DataProcessSpec {
     /// The effective number of retries.
-    #[must_use]
     pub fn retries(&self) -> u32 {
         let again = match (&self.processor.script, &self.processor.job) {
             (Some(script), _) => script.restart_policy == Some(RestartPolicy::OnFailure),
@@ -294,7 +286,6 @@ impl DataProcessSpec {
 
     /// The additional datasets that the process mounts, through PVCs named after them. The names are as they are written;
     /// [`DataProcess::claims`] resolves their namespaces.
-    #[must_use]
     pub fn claims(&self) -> Vec<ClaimedDataset> {
         let list = |of: Option<&Value>| of.and_then(Value::as_array).cloned().unwrap_or_default();
         let (volumes, mounts) = match (&self.processor.script, &self.processor.job) {

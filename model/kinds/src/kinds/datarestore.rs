@@ -86,7 +86,6 @@ pub struct DataRestoreStatus {
 
 impl DataRestoreSpec {
     /// The namespace and name of the dataset whose snapshots the restore uses.
-    #[must_use]
     pub fn origin<'a>(&'a self, namespace: &'a str) -> (&'a str, &'a str) {
         self.from_dataset.split_once('/').unwrap_or((namespace, &self.dataset))
     }

@@ -203,7 +203,6 @@ pub enum DatasetPhase {
 }
 
 impl DatasetPhase {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotBound => "NotBound",
@@ -367,14 +366,12 @@ impl DatasetStatus {
     }
 
     /// Whether a reference is a time before the dataset's first version.
-    #[must_use]
     pub fn is_newer_than(&self, reference: &str, now: Timestamp) -> bool {
         let is_too_early = matches!(self.resolve_listing(reference, now), Err(UnknownVersion::TooEarly { .. }));
         is_too_early && self.version_numbered(1).is_some()
     }
 
     /// What a reference selects if it is read as a time. `None` if it is no time.
-    #[must_use]
     pub fn select_by_time(&self, reference: &str, now: Timestamp) -> Option<Result<Selection<'_>, UnknownVersion>> {
         let is_stored = |version: &Version| {
             version.number == self.version || self.homes.iter().any(|home| home.has_files_of(version))
@@ -382,52 +379,44 @@ impl DatasetStatus {
         Some(reference::by_time(&self.versions, (self.version, now), reference::time(reference, now)?, is_stored))
     }
 
-    #[must_use]
     pub fn version_numbered(&self, number: u64) -> Option<&Version> {
         self.versions.iter().find(|version| version.number == number)
     }
 
-    #[must_use]
     pub fn current_version(&self) -> Option<&Version> {
         self.version_numbered(self.version)
     }
 
     /// The version that has this root or alias.
-    #[must_use]
     pub fn version_of(&self, root: &str) -> Option<&Version> {
         let current = if self.root.as_deref() == Some(root) { self.current_version() } else { None };
         current.or_else(|| self.versions.iter().find(|version| version.has_root(root)))
     }
 
     /// The version whose listing has this root: the current version if it matches, and otherwise the newest match.
-    #[must_use]
     pub fn version_listed_as(&self, root: &str) -> Option<&Version> {
         let listing = history::listing_hash(root);
         self.current_version().into_iter().chain(self.versions.iter().rev()).find(|it| it.listing == listing)
     }
 
     /// The manifest of the current files that has the most digests; `None` before the first scan.
-    #[must_use]
     pub fn digests(&self) -> Option<history::KnownDigests> {
         let carried = self.current_version().and_then(|version| version.known_digests.as_ref());
         Some(history::KnownDigests::choose(self.root.as_ref()?, self.digested, self.files, carried))
     }
 
     /// The current version if its tables have been read, and otherwise the last one before it whose tables have.
-    #[must_use]
     pub fn described_version(&self) -> Option<&Version> {
         self.versions.iter().rfind(|version| version.number <= self.version && version.contents_root.is_some())
     }
 
     /// The version that the sources had when they were last listed.
-    #[must_use]
     pub fn version_at_sources(&self) -> Option<&Version> {
         let scanned = self.scanned_root.as_deref()?;
         self.version_listed_as(scanned).or_else(|| self.version_of(scanned))
     }
 
     /// Whether the sources are known to have all files of an earlier version unchanged, beside newer ones.
-    #[must_use]
     pub fn has_all_files_at_sources(&self, version: &Version) -> bool {
         let at_sources = self.version_at_sources().map(|scanned| scanned.number);
         version.compared_with.is_some_and(|other| other.has_all_files && Some(other.version) == at_sources)
@@ -445,7 +434,6 @@ impl DatasetStatus {
     }
 
     /// Whether `root` belongs to the current version, an earlier version, the last scan or a copy.
-    #[must_use]
     pub fn has_root(&self, root: &str) -> bool {
         let homes = self.homes.iter().map(|home| &home.root);
         self.root.iter().chain(&self.scanned_root).chain(homes).any(|own| own == root)
@@ -453,25 +441,21 @@ impl DatasetStatus {
     }
 
     /// Whether a home is Ready and holds the current version.
-    #[must_use]
     pub fn is_current(&self, home: &Home) -> bool {
         home.state == HomeState::Ready && self.root.as_ref() == Some(&home.root)
     }
 
     /// Whether the last scan of the sources succeeded.
-    #[must_use]
     pub fn is_scanned(&self) -> bool {
         self.conditions.iter().any(|it| it.kind == scanned::CONDITION && it.status == ConditionStatus::True)
     }
 
     /// Whether the last scan found unreadable entries, which may hide changes.
-    #[must_use]
     pub fn has_unreadable_files(&self) -> bool {
         self.is_scanned() && self.report.as_ref().is_some_and(|report| report.count(FileReason::Unreadable) > 0)
     }
 
     /// The external engine in a cluster, if any.
-    #[must_use]
     pub fn engine_in(&self, cluster: &str) -> Option<&EngineStatus> {
         self.engines.iter().find(|engine| engine.cluster == cluster)
     }
@@ -484,27 +468,23 @@ fn is_zero(count: &u64) -> bool {
 
 impl Dataset {
     /// The identifier by which other objects refer to a version of this dataset.
-    #[must_use]
     pub fn version_id(&self, version: &Version) -> VersionId {
         let (dataset, uid) = (self.metadata.name.clone(), self.metadata.uid.clone());
         VersionId { dataset, uid, version: version.number, root: version.root.clone(), ..VersionId::default() }
     }
 
     /// The cutover that is in force, if any. Changing the sources in the spec ends a cutover.
-    #[must_use]
     pub fn cutover(&self) -> Option<&Cutover> {
         self.status.as_ref()?.cutover.as_deref().filter(|cutover| cutover.replaces == self.spec.locations())
     }
 
     /// The sources that are read: `spec.mounts`, or the mirror after a cutover. Use [`Self::readable_sources`] to get
     /// the mirror with the spec's patterns.
-    #[must_use]
     pub fn sources(&self) -> &[Mount] {
         self.cutover().map_or(&self.spec.mounts, |cutover| std::slice::from_ref(&cutover.source))
     }
 
     /// Whether one of the dataset's sources is known to lie inside this copy. Such a copy is never written or removed.
-    #[must_use]
     pub fn has_source_in(&self, home: &Home) -> bool {
         if let Some(cutover) = self.cutover() {
             return cutover.storage == home.storage && crate::uri::contains(&home.uri, &cutover.source.mount_point);
@@ -532,7 +512,6 @@ impl Dataset {
 
     /// Like [`DatasetSpec::readable_mounts`], but after a cutover it returns the mirror. The mirror gets the spec's
     /// patterns but not its options, with which a user could send the Storage's credentials to another server.
-    #[must_use]
     pub fn readable_sources(&self) -> Vec<(Mount, Uri)> {
         let Some(cutover) = self.cutover() else { return self.spec.readable_mounts() };
         let source = cutover.filtered_source(&self.spec.mounts);
@@ -646,19 +625,16 @@ impl DatasetSpec {
     }
 
     /// Each source as `URI=PATH`.
-    #[must_use]
     pub fn locations(&self) -> Vec<String> {
         self.mounts.iter().map(|mount| format!("{}={}", mount.mount_point, mount.tree_path())).collect()
     }
 
     /// The error for the first mount that Fluvial cannot read, such as one with another engine's scheme.
-    #[must_use]
     pub fn unsupported_mount(&self) -> Option<UriError> {
         self.mounts.iter().find_map(|mount| Uri::parse(&mount.mount_point).err())
     }
 
     /// A mount with the shared options filled in.
-    #[must_use]
     pub fn with_shared_options(&self, mount: &Mount) -> Mount {
         let mut mount = mount.clone();
         for (key, value) in &self.shared_options {
@@ -673,7 +649,6 @@ impl DatasetSpec {
     }
 
     /// The mounts whose locations this release reads, with the shared options filled in.
-    #[must_use]
     pub fn readable_mounts(&self) -> Vec<(Mount, Uri)> {
         self.mounts
             .iter()

@@ -61,7 +61,6 @@ pub enum DatasetMountPhase {
 
 impl DatasetMountPhase {
     /// The phase's name in the API.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -107,7 +106,6 @@ pub struct DatasetMountStatus {
 
 impl DatasetMountStatus {
     /// The reason of the status. Older hubs stored no reason, so it is then derived from the message.
-    #[must_use]
     pub fn effective_reason(&self) -> Reason {
         if self.reason.is_unset() { old_messages::mount_reason(&self.message) } else { self.reason.clone() }
     }

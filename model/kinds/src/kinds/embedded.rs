@@ -78,13 +78,11 @@ pub enum Quantity {
 
 impl Quantity {
     /// The quantity in whole bytes; `None` if it is invalid or negative.
-    #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         self.whole(1.0)
     }
 
     /// The quantity in thousandths, as used for CPUs.
-    #[must_use]
     pub fn millis(&self) -> Option<u64> {
         self.whole(1000.0)
     }

@@ -103,9 +103,6 @@ pub enum ClaimProblem {
 impl IdentityProvider {
     /// Validates a token's claims and returns its user. The caller must have verified the signature with the provider's
     /// keys.
-    ///
-    /// # Errors
-    /// See [`ClaimProblem`].
     pub fn user(&self, claims: &Value, now: Timestamp) -> Result<OidcUser, ClaimProblem> {
         let spec = &self.spec;
         if claims.get("iss").and_then(Value::as_str) != Some(spec.issuer.as_str()) {

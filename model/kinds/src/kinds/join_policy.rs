@@ -34,7 +34,6 @@ pub struct JoinPolicy {
 }
 
 /// Whether `name` matches a pattern, in which one `*` stands for any text.
-#[must_use]
 pub fn matches(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         Some((head, tail)) => name.strip_prefix(head).is_some_and(|rest| rest.ends_with(tail)),

@@ -64,7 +64,6 @@ pub enum LinkCapacity {
 
 impl LinkSpec {
     /// The Link's capacity at a point in time. The first matching window applies.
-    #[must_use]
     pub fn capacity_at(&self, at: Timestamp) -> LinkCapacity {
         if self.windows.is_empty() {
             return LinkCapacity::Upto(self.bandwidth_bytes_per_second);
@@ -76,7 +75,6 @@ impl LinkSpec {
     }
 
     /// The highest cap over all windows; `None` if the Link is unlimited at any time.
-    #[must_use]
     pub fn highest_cap(&self) -> Option<u64> {
         let caps = self.windows.iter().map(|window| self.cap_in(window));
         caps.reduce(|one, other| Some(one?.max(other?))).unwrap_or(self.bandwidth_bytes_per_second)
@@ -105,7 +103,6 @@ pub enum LinkEnd<'a> {
 
 impl<'a> LinkEnd<'a> {
     /// Parses the `from` or `to` of a [`LinkSpec`].
-    #[must_use]
     pub fn of(text: &'a str) -> Self {
         match (text, text.strip_prefix("cloud:")) {
             ("*", _) => Self::Any,
@@ -118,7 +115,6 @@ impl<'a> LinkEnd<'a> {
 
     /// Whether a site matches this end. A cluster's name also matches stores that belong to no cluster, but are in that
     /// cluster's cloud and region.
-    #[must_use]
     pub fn holds(self, site: &Site, clusters: &BTreeMap<String, Cluster>) -> bool {
         match self {
             Self::Any => true,

@@ -83,7 +83,6 @@ pub trait Recurring: Operation {
     fn dataset_of(&self) -> (&str, &str);
 
     /// Creates the operation for one run, without a name.
-    #[must_use]
     fn new_run(&self) -> Self;
 }
 
@@ -383,7 +382,6 @@ pub struct RunsStatus {
 
 impl OperationStatus {
     /// The message with the first failed file and the notes, for a status that has no other place for them.
-    #[must_use]
     pub fn full_message(&self) -> String {
         let failed = self.report.iter().filter(|report| report.failed > 0).map(Summary::line);
         let failed = failed.filter(|line| !self.message.contains(line));
@@ -443,7 +441,6 @@ impl OperationStatus {
     }
 
     /// Whether the operation is queued for a slot.
-    #[must_use]
     pub fn is_queued(&self) -> bool {
         self.phase == OperationPhase::Pending && self.reason == Reason::Queued
     }

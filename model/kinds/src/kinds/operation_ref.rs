@@ -14,7 +14,6 @@ pub enum OperationKind {
 }
 
 impl OperationKind {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::DataLoad => "DataLoad",
@@ -51,7 +50,6 @@ pub enum OperationPhase {
 }
 
 impl OperationPhase {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -64,7 +62,6 @@ impl OperationPhase {
     }
 
     /// Whether the operation will not change any more.
-    #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Complete | Self::Failed | Self::Cancelled)
     }

@@ -18,12 +18,10 @@ pub struct Outage {
 }
 
 impl Outage {
-    #[must_use]
     pub fn unreachable(message: impl Into<String>, since: Timestamp) -> Self {
         Self { reason: Reason::Unreachable, message: message.into(), since }
     }
 
-    #[must_use]
     pub fn is_missing(&self) -> bool {
         self.reason == Reason::Missing
     }

@@ -61,7 +61,6 @@ pub struct PlacementSpec {
 impl PlacementSpec {
     /// Whether the Placement is on demand. Earlier Python SDKs request that with a special path instead of
     /// [`Self::on_demand`].
-    #[must_use]
     pub fn is_on_demand(&self) -> bool {
         self.on_demand || self.paths == ["/.fluvial-on-demand"]
     }
@@ -79,7 +78,6 @@ pub struct DatasetChoice {
 
 impl DatasetChoice {
     /// The name of the dataset, if no other can ever be selected.
-    #[must_use]
     pub fn only(&self) -> Option<&str> {
         match (&self.names[..], &self.selector) {
             ([only], None) => Some(only),
@@ -88,7 +86,6 @@ impl DatasetChoice {
     }
 
     /// Whether this dataset is selected.
-    #[must_use]
     pub fn includes(&self, dataset: &ObjectMeta) -> bool {
         self.names.contains(&dataset.name) || self.selector.as_ref().is_some_and(|s| s.matches(&dataset.labels))
     }
@@ -222,7 +219,6 @@ impl Resource for Placement {
 
 impl Placement {
     /// Whether the Placement has expired, and its spec has not changed since.
-    #[must_use]
     pub fn is_expired(&self) -> bool {
         self.status
             .as_ref()
@@ -230,14 +226,12 @@ impl Placement {
     }
 
     /// The parsed `expireAfterIdle`, if it is set and valid.
-    #[must_use]
     pub fn expire_after_idle(&self) -> Option<SignedDuration> {
         let after = crate::display::parse_duration(self.spec.expire_after_idle.as_ref()?)?;
         (SignedDuration::from_secs(1)..=SignedDuration::from_hours(3660 * 24)).contains(&after).then_some(after)
     }
 
     /// The parsed `failoverAfter`, if it is set and valid.
-    #[must_use]
     pub fn failover_after(&self) -> Option<SignedDuration> {
         let after: SignedDuration = self.spec.failover_after.as_ref()?.trim().parse().ok()?;
         (SignedDuration::from_secs(1)..=SignedDuration::from_hours(366 * 24)).contains(&after).then_some(after)
@@ -246,7 +240,6 @@ impl Placement {
 
 impl CacheLocationStatus {
     /// Why pods cannot mount the claim that a Placement asks for.
-    #[must_use]
     pub fn claim_problem(&self, placement: &Placement) -> Option<&ClaimProblem> {
         self.claim_problems.iter().find(|problem| {
             problem.version == placement.spec.version
@@ -256,7 +249,6 @@ impl CacheLocationStatus {
 
     /// The cache's status for the version that a Placement requests; `None` if the status does not reflect the
     /// Placement yet.
-    #[must_use]
     pub fn for_placement(self, placement: &Placement) -> Option<Self> {
         if placement.spec.version.is_empty() {
             return (placement.spec.is_on_demand() || self.covers(&placement.spec.paths)).then_some(self);

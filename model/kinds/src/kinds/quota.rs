@@ -61,7 +61,6 @@ pub struct QuotaStatus {
 }
 
 /// The namespaced, user-writable kind among `kinds` with this plural name. Such plural names are unique.
-#[must_use]
 pub fn counted<'a>(kinds: &'a [Kind], plural: &str) -> Option<&'a KindInfo> {
     let found = kinds.iter().map(|kind| &kind.info).find(|info| info.plural == plural);
     found.filter(|info| info.scope == Scope::Namespaced && info.writers == Writers::Users)

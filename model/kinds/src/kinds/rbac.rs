@@ -60,7 +60,6 @@ macro_rules! role {
 
         impl $name {
             /// A new object with these rules, not yet stored. `namespace` is empty at the cluster's scope.
-            #[must_use]
             pub fn new(namespace: &str, name: &str, rules: Vec<PolicyRule>) -> Self {
                 let metadata =
                     ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
@@ -105,7 +104,6 @@ macro_rules! binding {
 
         impl $name {
             /// A new binding, not yet stored. `namespace` is empty at the cluster's scope.
-            #[must_use]
             pub fn new(namespace: &str, name: &str, role_ref: RoleRef, subjects: Vec<Subject>) -> Self {
                 let metadata =
                     ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
@@ -242,7 +240,6 @@ pub fn apply_binding_defaults(role_ref: &mut RoleRef, subjects: &mut [Subject]) 
 }
 
 /// The key prefix of all four RBAC kinds.
-#[must_use]
 pub fn prefix() -> String {
     format!("/registry/{RBAC_GROUP}/")
 }

@@ -58,7 +58,6 @@ pub struct TieredStore {
 
 impl TieredStore {
     /// The total capacity of all tiers; `None` if no quota is set.
-    #[must_use]
     pub fn bytes(&self) -> Option<u64> {
         let capacity = |level: &TierLevel| match (&level.quota, &level.quota_list) {
             (Some(quota), _) => quota.bytes(),

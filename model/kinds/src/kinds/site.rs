@@ -34,19 +34,16 @@ pub struct Site {
 }
 
 impl Site {
-    #[must_use]
     pub fn of_cluster(name: &str) -> Self {
         Self { cluster: name.to_owned(), ..Self::default() }
     }
 
-    #[must_use]
     pub fn in_cloud(cloud: &str, region: &str) -> Self {
         Self { cloud: cloud.to_owned(), region: region.to_owned(), ..Self::default() }
     }
 
     /// The cloud and region that follow from a store's address. `may_be_elsewhere` means that the endpoint is set in a
     /// Secret, so the scheme alone does not identify the cloud.
-    #[must_use]
     pub fn of_address(uri: &Uri, options: &BTreeMap<String, String>, may_be_elsewhere: bool) -> Self {
         let is_web = matches!(uri.scheme(), "http" | "https");
         let address = if is_web { Some(uri.authority()) } else { options.get("endpoint").map(String::as_str) };
@@ -63,13 +60,11 @@ impl Site {
         provider.map_or_else(Self::default, |(_, provider)| Self::in_cloud(provider.names[0], region))
     }
 
-    #[must_use]
     pub fn is_known(&self) -> bool {
         !(self.assumed || (self.cluster.is_empty() && self.cloud.is_empty()))
     }
 
     /// Whether the site is in the named cloud. All names of one provider count as the same cloud.
-    #[must_use]
     pub fn is_in(&self, cloud: &str) -> bool {
         let has = |provider: &Provider, name: &str| provider.names.iter().any(|it| it.eq_ignore_ascii_case(name));
         !cloud.is_empty()
@@ -77,13 +72,11 @@ impl Site {
     }
 
     /// The site's cloud, under the provider's canonical name.
-    #[must_use]
     pub fn provider(&self) -> &str {
         providers().map(|(_, provider)| provider.names[0]).find(|name| self.is_in(name)).unwrap_or(&self.cloud)
     }
 
     /// Whether both sites are in the same cloud, and have the same region or both have none.
-    #[must_use]
     pub fn is_beside(&self, other: &Self) -> bool {
         self.is_in(&other.cloud) && self.region == other.region
     }
@@ -107,7 +100,6 @@ impl Site {
 
     /// The site with missing fields filled in from its cluster's labels. If the site's own cloud or region contradicts
     /// the labels, the result does not belong to the cluster.
-    #[must_use]
     pub fn labelled(&self, clusters: &BTreeMap<String, Cluster>) -> Self {
         let label =
             |key| clusters.get(&self.cluster).and_then(|it| it.metadata.labels.get(key)).map_or("", String::as_str);

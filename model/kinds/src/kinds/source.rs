@@ -15,7 +15,6 @@ use crate::names::MAX_SUBDOMAIN;
 use crate::uri::{Uri, UriError, redacted};
 
 /// Whether an option is secret, so that its value must not appear in a spec.
-#[must_use]
 pub fn is_secret_option(key: &str) -> bool {
     backends::secrecy(key) != Secrecy::None || dialect::is_secret(key)
 }
@@ -102,13 +101,11 @@ pub(crate) fn server(uri: &str, options: &BTreeMap<String, String>, secret: &[En
 
 impl Mount {
     /// Which of the source's files belong to the dataset.
-    #[must_use]
     pub fn filter(&self) -> SourceFilter {
         SourceFilter { include: self.include.clone(), exclude: self.exclude.clone(), follow_links: self.follow_links }
     }
 
     /// The path inside the dataset, without slashes at either end; empty for the root.
-    #[must_use]
     pub fn tree_path(&self) -> &str {
         let path = if self.path.is_empty() { &self.name } else { &self.path };
         path.trim_matches('/')

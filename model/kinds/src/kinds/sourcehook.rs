@@ -60,7 +60,6 @@ pub const STATUS_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 impl SourceHook {
     /// The status with a call at `now` recorded; `None` if the last one was recorded too recently.
-    #[must_use]
     pub fn called(&self, now: Timestamp, message: &str) -> Option<SourceHookStatus> {
         let last = self.status.as_ref().and_then(|status| status.called_time);
         let due = last.is_none_or(|last| now.duration_since(last).abs() >= STATUS_INTERVAL);

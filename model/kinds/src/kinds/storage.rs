@@ -78,7 +78,6 @@ pub struct StorageSpec {
 }
 
 impl StorageSpec {
-    #[must_use]
     pub fn check_every(&self) -> Option<std::time::Duration> {
         duration(self.check_every.as_ref()).map(|pause| pause.unsigned_abs())
     }
@@ -109,30 +108,25 @@ pub struct StorageStatus {
 
 impl Storage {
     /// The size of the copies that count against the capacity. Orphans do not, because a new copy may replace them.
-    #[must_use]
     pub fn allocated_bytes(&self) -> u64 {
         self.status.as_ref().map_or(0, |status| status.used_bytes.saturating_sub(status.orphaned_bytes))
     }
 
     /// Identifies this Storage and the generation of its spec, as a dataset's status records them during a drain.
-    #[must_use]
     pub fn observed(&self) -> String {
         format!("{}/{}", self.metadata.uid, self.metadata.generation)
     }
 
     /// Whether only the Storage's own cluster can reach it.
-    #[must_use]
     pub fn is_local(&self) -> bool {
         Uri::parse(&self.spec.uri).is_ok_and(|uri| uri.is_local())
     }
 
-    #[must_use]
     pub fn outage(&self) -> Option<&Outage> {
         self.status.as_ref()?.outage.as_ref()
     }
 
     /// The server of the Storage's bucket; empty if the hub cannot tell.
-    #[must_use]
     pub fn server(&self) -> String {
         server(&self.spec.uri, &self.spec.options, &self.spec.encrypt_options)
     }

@@ -109,7 +109,6 @@ pub struct Repetition {
 
 impl Repetition {
     /// Reads the recurrence from a spec's fields; `None` if the operation runs once.
-    #[must_use]
     pub fn of(policy: &str, schedule: &str, trigger: Option<&Trigger>) -> Option<Self> {
         let schedule = match policy {
             "Cron" => Some(schedule.to_owned()),
@@ -127,7 +126,6 @@ impl Repetition {
     }
 
     /// The number of finished runs to keep.
-    #[must_use]
     pub fn history(&self) -> usize {
         usize::try_from(self.trigger.history_limit.unwrap_or(HISTORY)).unwrap_or(usize::MAX)
     }
@@ -178,7 +176,6 @@ impl CronSchedule {
     }
 
     /// The first occurrence after `after`, if any.
-    #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         match &self.times {
             Times::Cron(cron) => Some(cron.find_next_occurrence(&self.wall(after), false).ok()?.timestamp()),
@@ -187,7 +184,6 @@ impl CronSchedule {
     }
 
     /// The last occurrence at or before `until`, if any.
-    #[must_use]
     pub fn last(&self, until: Timestamp) -> Option<Timestamp> {
         match &self.times {
             Times::Cron(cron) => Some(cron.find_previous_occurrence(&self.wall(until), true).ok()?.timestamp()),

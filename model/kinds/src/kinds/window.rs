@@ -57,7 +57,6 @@ impl Day {
 
 impl Window {
     /// Whether `at` is in the window, by local wall-clock time.
-    #[must_use]
     pub fn holds(&self, at: Timestamp) -> bool {
         let Some((zone, start, end)) = self.read() else { return false };
         let wall = at.to_zoned_datetime(zone);
@@ -68,7 +67,6 @@ impl Window {
     }
 
     /// The window's next start after `after`.
-    #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let (zone, start, _) = self.read()?;
         let today = after.to_zoned_datetime(zone.clone()).date();

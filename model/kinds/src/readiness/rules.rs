@@ -55,7 +55,6 @@ pub struct Readiness {
 impl Readiness {
     /// Creates a readiness. A long message is shortened, because several conditions repeat it and the rest of the
     /// status has the full text.
-    #[must_use]
     pub fn new(health: Health, reason: &str, message: impl Into<String>) -> Self {
         const MAX_MESSAGE_BYTES: usize = 1024;
         let mut message = message.into();

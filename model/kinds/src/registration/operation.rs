@@ -18,13 +18,11 @@ use fluvial_base::manifest::{BlockHash, short_hash};
 const OPERATIONS: &str = "/offered-loads/";
 
 /// The key prefix of one cluster's registered operations.
-#[must_use]
 pub fn prefix(cluster: &str) -> String {
     format!("{OPERATIONS}{cluster}/")
 }
 
 /// The key of one operation's registration record.
-#[must_use]
 pub fn key(cluster: &str, namespace: &str, name: &str) -> String {
     format!("{OPERATIONS}{cluster}/{namespace}/{name}")
 }
@@ -194,14 +192,12 @@ impl OperationRegistration {
     }
 
     /// A digest of the spec.
-    #[must_use]
     pub fn digest(&self) -> String {
         BlockHash::of(self.spec.to_string().as_bytes()).to_string()
     }
 }
 
 /// The operation's name on the hub. It includes a hash of the uid, so a recreated operation gets a new name.
-#[must_use]
 pub fn called(name: &str, uid: &str) -> String {
     // Leave space for the run suffix of recurring operations.
     let longest = NameRule::Dns1035Label.longest() - RUN_SUFFIX - DIGEST - 1;

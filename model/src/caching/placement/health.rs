@@ -40,13 +40,11 @@ pub fn missing_clusters<'a>(
 
 /// Whether the Placement is still in its grace period, at whose end the result of [`obstacle`] may turn into `Stalled`
 /// without any other change.
-#[must_use]
 pub fn is_new(placement: &Placement, now: Timestamp) -> bool {
     placement.metadata.creation_timestamp.is_some_and(|created| now.duration_since(created).abs() < GRACE)
 }
 
 /// Why a Placement is not ready, whatever its caches hold.
-#[must_use]
 pub fn obstacle(inputs: &Inputs<'_>) -> Option<Readiness> {
     let Inputs { placement, status, decision, clusters, missing_datasets, now } = *inputs;
     let needs_user = if is_new(placement, now) { Health::Reconciling } else { Health::Stalled };
@@ -96,7 +94,6 @@ fn silent_clusters(decision: &Decision, clusters: &BTreeMap<String, Cluster>) ->
 }
 
 /// Whether a cache that holds a whole dataset in this phase satisfies the Placement, whatever else its status says.
-#[must_use]
 pub fn is_satisfied_by(placement: &Placement, phase: CachePhase) -> bool {
     placement.spec.version.is_empty() && phase >= needed_phase(placement)
 }
@@ -106,7 +103,6 @@ fn needed_phase(placement: &Placement) -> CachePhase {
 }
 
 /// Why the cache of one dataset in one cluster does not satisfy the Placement. `status` is that of the CacheLocation.
-#[must_use]
 pub fn cache_problem(
     placement: &Placement,
     dataset: &str,

@@ -36,7 +36,6 @@ pub enum Refusal {
 }
 
 /// The roots that must be searched for the path.
-#[must_use]
 pub fn roots(status: &DatasetStatus) -> Vec<Root> {
     let versions = status.versions.iter().filter(|version| !version.lacks_manifest).map(|version| &version.root);
     let mut roots: Vec<&String> = versions.chain(status.homes.iter().map(|home| &home.root)).collect();

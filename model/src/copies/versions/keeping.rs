@@ -22,7 +22,6 @@ pub enum Keeping {
 }
 
 /// Whether a version's files are kept if the version is tagged.
-#[must_use]
 pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     const NO_COPY: &str = "no Storage has a copy of it";
     let Some(status) = &dataset.status else { return Keeping::NotKept(NO_COPY.to_owned()) };

@@ -9,7 +9,6 @@ use crate::kinds::{DataProcess, Dataset, DatasetStatus, OperationPhase};
 const MAX_PRODUCERS: usize = 16;
 
 /// The record of a job that has started.
-#[must_use]
 pub fn producer(process: &DataProcess) -> Option<Producer> {
     let (meta, status) = (&process.metadata, process.status.as_ref()?);
     Some(Producer {
@@ -90,7 +89,6 @@ impl Graph {
 
     /// The jobs upstream and downstream of a version of a dataset. Without `version`, all its versions count. Only the
     /// versions in other namespaces have a namespace in the result.
-    #[must_use]
     pub fn lineage(self, dataset: &Dataset, version: Option<u64>) -> Lineage {
         let mut runs: Vec<Run> = self.runs.into_values().collect();
         runs.sort_by_key(|run| std::cmp::Reverse(run.job.time));

@@ -11,7 +11,6 @@ const SPECIFICATION: &str = "https://openlineage.io/spec";
 const PRODUCER: &str = concat!("urn:fluvial:", env!("CARGO_PKG_VERSION"));
 
 /// The event for a change of a job's status, if that change starts or ends the run.
-#[must_use]
 pub fn event(before: &DataProcess, after: &DataProcess, now: Timestamp) -> Option<Value> {
     let (meta, status) = (&after.metadata, after.status.as_ref().filter(|status| !status.inputs.is_empty())?);
     let previous = before.status.as_ref().map(|status| status.operation.phase).unwrap_or_default();

@@ -99,7 +99,6 @@ impl std::fmt::Display for Place {
 }
 
 /// The URIs of the sources and copies that would contain a location, in each spelling of its scheme.
-#[must_use]
 pub fn containing_uris(location: &str) -> Vec<String> {
     let Some((scheme, rest)) = location.split_once("://") else { return Vec::new() };
     // Hadoop has further names for these stores.
@@ -141,13 +140,11 @@ pub struct Run {
 }
 
 impl Event {
-    #[must_use]
     pub fn run_id(&self) -> Option<&str> {
         self.run.as_ref().map(|run| run.run_id.as_str())
     }
 
     /// Whether the run has failed, if this event ends it.
-    #[must_use]
     pub fn has_failed(&self) -> Option<bool> {
         match self.event_type.as_deref()?.to_ascii_uppercase().as_str() {
             "COMPLETE" => Some(false),
@@ -182,7 +179,6 @@ impl Event {
     }
 
     /// The record of the run that this event ends, without its inputs.
-    #[must_use]
     pub fn producer(&self, user: &str, now: Timestamp) -> Producer {
         Producer {
             name: cut(self.job.as_ref().map_or("", |job| &job.name), MAX_NAME_BYTES),
@@ -197,7 +193,6 @@ impl Event {
 }
 
 /// The version that a run which began at `time` has found in a dataset, if the history has it.
-#[must_use]
 pub fn version_at(status: &DatasetStatus, time: Timestamp) -> Option<&Version> {
     status.resolve_listing(&time.to_string(), time).ok()
 }

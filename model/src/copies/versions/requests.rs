@@ -43,7 +43,6 @@ pub enum Refusal {
 
 /// A version together with its state for display: whether it is current and readable, where it is kept, and any
 /// warning.
-#[must_use]
 pub fn describe(dataset: &Dataset, version: &Version) -> VersionInfo {
     let status = dataset.status.as_ref();
     let is_readable = |status: &DatasetStatus| {

@@ -69,7 +69,6 @@ pub(crate) fn expire(status: &mut DatasetStatus, now: Timestamp) {
 
 /// Like [`expire`], for a dataset that no rule has scanned regularly. Its source may have been lost unnoticed, so a
 /// restore point goes only when a scan after the end of its time has succeeded. Returns whether such a scan is needed.
-#[must_use]
 pub(crate) fn expire_after_scan(status: &mut DatasetStatus, now: Timestamp) -> bool {
     let is_listed = status.is_scanned() && status.source_problem().is_none();
     if let Some(scanned) = status.scanned_time.filter(|_| is_listed) {

@@ -38,7 +38,6 @@ fn expiry(metadata: &ObjectMeta, version: &Version) -> Timestamp {
 }
 
 /// When [`apply`] next removes a version if the dataset does not change.
-#[must_use]
 pub fn due(metadata: &ObjectMeta, status: &DatasetStatus) -> Option<Timestamp> {
     removable(status).map(|version| expiry(metadata, version)).min()
 }

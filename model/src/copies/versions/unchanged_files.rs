@@ -18,7 +18,6 @@ use crate::manifest::{Aspect, BlockHash, Change, Entry, ReadError, RelativePath,
 const MAX_INHERITED: usize = 32;
 
 /// Whether [`compare`] has anything to decide.
-#[must_use]
 pub fn is_due(status: &DatasetStatus) -> bool {
     status.versions.iter().any(|version| awaits_inheritance(status, version) || awaits_sources(status, version))
 }

@@ -351,7 +351,6 @@ fn version_status(held: &CacheLocationStatus) -> VersionCacheStatus {
 }
 
 /// Converts a cache report received at `now` to a CacheLocation status.
-#[must_use]
 pub fn cache_status(reported: &CacheReport, now: Timestamp) -> CacheLocationStatus {
     let problem = reported.problem.as_ref().or(reported.failed_read.as_ref().map(|read| &read.problem));
     CacheLocationStatus {

@@ -44,7 +44,6 @@ pub fn being_written(status: &DatasetStatus) -> impl Iterator<Item = (&str, Stri
 }
 
 /// When the dataset must next be reconciled because a write times out or is to be retried.
-#[must_use]
 pub fn due(status: &DatasetStatus) -> Option<Timestamp> {
     all(status).filter_map(DescriptionStatus::due).min()
 }

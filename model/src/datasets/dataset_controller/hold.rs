@@ -27,7 +27,6 @@ const CANNOT_BE_HELD: &str =
     "which cannot be held (stop the writers, and make the dataset ReadOnlyMany for the cutover)";
 
 /// Whether an unfinished operation may keep the dataset's writers paused.
-#[must_use]
 pub fn is_active(operation: &DataMigrate) -> bool {
     operation.phase() != OperationPhase::Paused
         && !operation.spec.common.cancel
@@ -45,7 +44,6 @@ fn is_writing(mount: &DatasetMount) -> bool {
 }
 
 /// Whether pod volumes may be using a cluster's cache. `report` is that cache's report.
-#[must_use]
 pub fn has_volumes(cluster: &Cluster, report: Option<&Report>) -> bool {
     cluster.status.as_ref().is_some_and(|status| status.platform == "kubernetes")
         || matches!(report, Some(Report::Cache(cache)) if !cache.written.is_empty())

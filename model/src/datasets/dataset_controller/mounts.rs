@@ -198,7 +198,6 @@ fn missing_engine(inputs: &Inputs<'_>, next: &Plan, cluster: &str) -> Option<Str
 
 /// The paused assignment for a mount that still exists but cannot be served. It makes the agent keep programs from
 /// using the empty mount point. `None` if the directory is to be released instead.
-#[must_use]
 pub fn paused_mount(mount: &DatasetMount, cluster: &Cluster, boundary: &Boundary<'_>) -> Option<Work> {
     // The key has no uid, because the dataset may have been deleted.
     let dataset = DatasetKey {

@@ -33,7 +33,6 @@ const FULL_SCAN_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
 const SCAN_VALIDITY: SignedDuration = SignedDuration::from_mins(10);
 
 /// The request ID of the scan that is due now; `None` if none is due.
-#[must_use]
 pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
     due(dataset).filter(|due| *due <= now)?;
     let since = dataset.status.as_ref().and_then(|status| status.scanned_time);
@@ -47,7 +46,6 @@ pub fn request(dataset: &Dataset, now: Timestamp) -> Option<String> {
 }
 
 /// When [`request`] starts returning a scan if the dataset does not change; `None` if never.
-#[must_use]
 pub fn due(dataset: &Dataset) -> Option<Timestamp> {
     full_scan_due(dataset).into_iter().chain(dataset.status.as_ref().and_then(scan_due_for_change)).min()
 }
@@ -252,7 +250,6 @@ fn scanner<'a>(status: &'a DatasetStatus, clusters: &BTreeMap<String, Cluster>) 
 
 /// The message for an operation that waits until the reported changes are scanned. `None` if no change is pending, or
 /// the sources cannot be scanned.
-#[must_use]
 pub fn pending_scan(status: &DatasetStatus, clusters: &BTreeMap<String, Cluster>) -> Option<String> {
     if !status.scan.has_pending_change() || !status.is_scanned() {
         return None;
@@ -271,7 +268,6 @@ pub(crate) fn running_scan(dataset: &Dataset, clusters: &BTreeMap<String, Cluste
 
 /// Whether it is a fault to find no files at the sources. The mount point of an unmounted volume is an empty directory,
 /// and recording that as a version would replace good copies and backups.
-#[must_use]
 pub fn expects_files(dataset: &Dataset) -> bool {
     let has_files =
         |status: &DatasetStatus| status.files > 0 && status.observed_generation == dataset.metadata.generation;
@@ -302,7 +298,6 @@ pub fn expedite(status: &mut DatasetStatus) -> bool {
 }
 
 /// Why the last scan failed, if it did.
-#[must_use]
 pub fn failure(status: &DatasetStatus) -> Option<&str> {
     scanned_condition(status).filter(|it| it.reason == scanned::SOURCE_UNREADABLE).map(|it| it.message.as_str())
 }
@@ -320,7 +315,6 @@ pub enum Freshness {
 }
 
 /// Whether a tag or a comparison of the current version has a scan to wait for.
-#[must_use]
 pub fn freshness(dataset: &Dataset) -> Freshness {
     let Some(status) = &dataset.status else { return Freshness::Fixed };
     let never =

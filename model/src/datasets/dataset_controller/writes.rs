@@ -36,7 +36,6 @@ pub enum WriteAccess {
 }
 
 /// The most permissive write access among a dataset's access modes.
-#[must_use]
 pub fn access(modes: &[String]) -> WriteAccess {
     let has = |desired: &str| modes.iter().any(|mode| mode == desired);
     if has("ReadWriteMany") {

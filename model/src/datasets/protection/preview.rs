@@ -15,7 +15,6 @@ use crate::transfer::Payload;
 
 /// The Storages that `rule` would choose. A transfer is priced as if all files came from the best place that has them
 /// now.
-#[must_use]
 pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Link>) -> DatasetPlan {
     let others = inputs.rules.iter().copied().filter(|other| other.metadata.name != rule.metadata.name);
     let rules: Vec<&CopyRule> = others.chain([rule]).collect();

@@ -25,7 +25,6 @@ pub struct Share {
 
 impl Share {
     /// The share of a cache that existed before the Quota was created or before this hub became the leader.
-    #[must_use]
     pub fn of(report: &CacheReport) -> Self {
         let filled = std::iter::once(report).chain(&report.versions).filter(|it| it.phase != CachePhase::OnDemand);
         Self { bytes: filled.map(|it| it.total_bytes).sum::<u64>().max(held(report)), ..Self::default() }

@@ -36,7 +36,6 @@ pub struct Request {
 
 /// Computes the allowance for a request. A request that fits only if other operations leave their reservations unused
 /// is neither granted nor refused, so its agent waits.
-#[must_use]
 pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     let Request { before, after, is_listed, keeps_versions } = request;
     // A namespace that is over its quota must shrink the copy by the excess. Otherwise it could grow for ever by

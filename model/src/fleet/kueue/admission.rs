@@ -49,7 +49,6 @@ impl Finding {
     }
 
     /// The state of a dataset according to the status of its DataLoad `name`.
-    #[must_use]
     pub fn of_load(name: &str, status: &OperationStatus) -> Self {
         let OperationStatus { reason, message, progress, .. } = status;
         let failed =
@@ -86,7 +85,6 @@ impl Finding {
 }
 
 /// The targets of a load of these paths; none for the whole dataset.
-#[must_use]
 pub fn targets(paths: &BTreeSet<String>) -> Vec<LoadTarget> {
     if paths.contains("") || paths.len() > MAX_TARGETS {
         return Vec::new();
@@ -96,7 +94,6 @@ pub fn targets(paths: &BTreeSet<String>) -> Vec<LoadTarget> {
 
 /// Whether a cache report proves that a load would fetch nothing. The load is of `version` if given, and otherwise of
 /// the current version.
-#[must_use]
 pub fn is_cached(cache: &CacheWork, version: Option<&PinnedVersion>, report: &CacheReport, workers: usize) -> bool {
     let is_whole = cache.paths.is_empty() && version.is_none_or(|version| version.paths.is_empty());
     if !is_whole || cache.external.is_some() || report.describes_other_paths(&cache.paths_digest()) {
@@ -121,7 +118,6 @@ pub struct Demand {
 }
 
 /// Why the datasets of a Workload cannot be cached at the same time, if they cannot. Each would otherwise evict the other.
-#[must_use]
 pub fn lack_of_room(demands: &[(&str, Demand)]) -> Option<String> {
     let workers: BTreeMap<&String, &u64> = demands.iter().flat_map(|(_, demand)| &demand.workers).collect();
     workers.into_iter().find_map(|(node, capacity)| {
@@ -153,7 +149,6 @@ pub enum State {
 }
 
 impl State {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -176,7 +171,6 @@ pub struct Waited {
 }
 
 /// A figure that changes when the datasets of a Workload make progress.
-#[must_use]
 pub fn progress(findings: &[(&str, Finding)]) -> u64 {
     let of = |(_, finding): &(&str, Finding)| match finding {
         Finding::Waiting(_, bytes) => *bytes,
@@ -188,7 +182,6 @@ pub fn progress(findings: &[(&str, Finding)]) -> u64 {
 
 /// The check's state and message, given one finding for each claim that belongs to a dataset or may come to belong to
 /// one.
-#[must_use]
 pub fn decide(findings: &[(&str, Finding)], waited: Waited) -> (State, String) {
     if findings.is_empty() {
         return (State::Ready, "its pods mount no dataset to load".to_owned());

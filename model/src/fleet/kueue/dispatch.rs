@@ -64,7 +64,6 @@ fn qualified_name(name: &str, cluster: &str) -> String {
 }
 
 /// The names on the hub that a Workload's claims may stand for.
-#[must_use]
 pub fn dataset_names(workload: &Workload, caches: &[CacheLocation]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (name, _) in workload.claims.keys().map(|claim| split_claim(claim)) {
@@ -169,9 +168,6 @@ fn placement(dataset: &Dataset, version: Option<u64>, cluster: &str, choice: &Cl
 }
 
 /// The workers, best first. `None` if none of the Workload's claims belongs to a dataset.
-///
-/// # Errors
-/// If the Workload's cluster selector is invalid.
 pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
     let is_dataset = |claim: &&String| inputs.workers.values().any(|cluster| inputs.resolve(claim, cluster).is_some());
     let claims: Vec<&String> = inputs.workload.claims.keys().filter(is_dataset).collect();
@@ -208,7 +204,6 @@ pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
 /// The workers to nominate next. Workers in `nominated` that still fit are kept, because dropping one costs the
 /// Workload its place in that worker's queue. The best other worker is added if none of them fits, or if `widen` is
 /// set.
-#[must_use]
 pub fn nominate<'a>(ranked: &'a [Worker], nominated: &[String], widen: bool) -> Vec<&'a Worker> {
     let known = nominated.iter().filter_map(|name| ranked.iter().find(|worker| worker.name == *name));
     let mut next: Vec<&Worker> = known.filter(|worker| worker.total.fits || worker.is_suspect).collect();
@@ -220,7 +215,6 @@ pub fn nominate<'a>(ranked: &'a [Worker], nominated: &[String], widen: bool) -> 
 
 /// The workers to nominate for a Workload without datasets: all of them or, if there are too many, a sample that
 /// depends on the Workload's uid.
-#[must_use]
 pub fn nominate_all(workers: &BTreeMap<String, String>, uid: &str) -> Vec<String> {
     let mut names: Vec<String> = workers.keys().cloned().collect();
     names.sort_by_cached_key(|name| short_hash(&format!("{uid}/{name}"), 8));

@@ -50,7 +50,6 @@ fn text(value: &Value) -> String {
 
 impl Workload {
     /// Parses a Workload object. `None` unless the Workload holds quota and has a pending check.
-    #[must_use]
     pub fn waiting(object: &Value) -> Option<Self> {
         let (spec, status) = (&object["spec"], &object["status"]);
         let condition =

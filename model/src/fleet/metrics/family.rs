@@ -9,7 +9,6 @@ pub enum Kind {
 }
 
 impl Kind {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Counter => "counter",

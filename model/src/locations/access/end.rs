@@ -71,7 +71,6 @@ pub struct End {
 }
 
 /// Whether an option says who signs requests or which servers are trusted, and not what is written.
-#[must_use]
 pub fn is_identity_option(name: &str) -> bool {
     chooses_signer(name)
         || [ANONYMOUS, "profile", "ca_file", "ca_cert", "host_key"].contains(&name)
@@ -99,7 +98,6 @@ impl End {
     }
 
     /// Whether requests are signed with temporary keys that the agent cannot renew.
-    #[must_use]
     pub fn has_expiring_keys(&self) -> bool {
         let variables = self.identity_variables();
         let keys = self.secrets.0.iter().filter(|(name, _)| is_key(name));
@@ -110,7 +108,6 @@ impl End {
     }
 
     /// Who signs the requests, in words that can follow "with". They contain no secret.
-    #[must_use]
     pub fn identity(&self) -> String {
         let variables = self.identity_variables();
         let base = if let Some(profile) = self.options.get("profile") {

@@ -41,7 +41,6 @@ pub struct Plan {
 }
 
 /// Decides the next maintenance task of a repository, and which agent runs it.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let repository = inputs.repository;
     let mut status = repository.status.clone().unwrap_or_default();

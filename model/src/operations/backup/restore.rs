@@ -61,7 +61,6 @@ pub struct Plan {
 }
 
 /// Decides the next state.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;
@@ -80,7 +79,6 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
 
 /// Fails a restore because its namespace's Quota allows no more datasets. If the restore is already assigned, its agent
 /// first removes what it has written.
-#[must_use]
 pub fn over_quota(inputs: &Inputs<'_>, message: String) -> Plan {
     let mut status = inputs.operation.status.clone().unwrap_or_default();
     status.operation.observed_generation = inputs.operation.metadata.generation;

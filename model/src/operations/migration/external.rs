@@ -127,7 +127,6 @@ fn below<'a>(path: &'a str, above: &str) -> Option<&'a str> {
 
 /// The dataset's status with a source change recorded, if an import has just completed. `before` is the operation's
 /// previous phase.
-#[must_use]
 pub fn arrived(operation: &DataMigrate, before: OperationPhase, dataset: &Dataset) -> Option<DatasetStatus> {
     let is_complete = operation.phase() == OperationPhase::Complete && before != OperationPhase::Complete;
     let has_arrived = is_complete && !operation.spec.common.dry_run && operation.spec.to.dataset.is_some();

@@ -39,7 +39,6 @@ pub struct PartChanges {
 }
 
 /// Decides the next state. `parts` are the DataMigrates that `status.targets` names.
-#[must_use]
 pub fn step(inputs: &Inputs<'_>, parts: &[&DataMigrate], quotas: &[Quota]) -> (Plan, PartChanges) {
     let mut state = State::new(inputs);
     follow::observe(&mut state);

@@ -29,7 +29,6 @@ fn conflict(one: &DataMigrate, other: &DataMigrate) -> bool {
 
 /// The name of the operation that `own` must wait for, if any. `due` has the dataset's operations whose dependencies
 /// are met, oldest first. Followers never end, so they let other operations run between their passes.
-#[must_use]
 pub fn earlier<'a>(own: &DataMigrate, due: &[Peer<'a>]) -> Option<&'a str> {
     if own.spec.common.dry_run {
         return None;

@@ -11,7 +11,6 @@ use crate::kinds::embedded::EnvVar;
 const VERSIONS: &str = "FLUVIAL_VERSIONS";
 
 /// The spec's processor, with `FLUVIAL_VERSIONS` in each container that does not have it yet.
-#[must_use]
 pub fn processor(spec: &DataProcessSpec) -> Processor {
     let versions: BTreeMap<_, _> =
         spec.named_versions().map(|(claim, reference)| (claim.mount_path, reference)).collect();

@@ -99,7 +99,6 @@ pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on
 }
 
 /// The message for a job whose volume follows its dataset, if the dataset's version has changed since the job started.
-#[must_use]
 pub fn version_change(VersionId { dataset, version: start, .. }: &VersionId, current: u64) -> Option<String> {
     (current != *start).then(|| {
         format!(

@@ -14,7 +14,6 @@ pub enum Acceptance {
 }
 
 /// Compares a received `(generation, content)` with the persisted one.
-#[must_use]
 pub fn accept<T: PartialEq>(known: Option<(u64, &T)>, offered: (u64, &T)) -> Acceptance {
     match known {
         None => Acceptance::Accept,

@@ -65,83 +65,67 @@ pub struct Allowance {
 
 impl MigrateWork {
     /// The pass number that reports on this work carry; 0 for work without a pass.
-    #[must_use]
     pub fn pass_number(&self) -> u32 {
         self.pass.as_ref().map_or(0, |pass| pass.number)
     }
 
-    #[must_use]
     pub fn task(&self) -> &Task {
         self.pass.as_ref().map_or(&Task::Create, |pass| &pass.task)
     }
 
-    #[must_use]
     pub fn is_dry_run(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.dry_run)
     }
 
-    #[must_use]
     pub fn updates_mirror(&self) -> bool {
         matches!(self.task(), Task::Mirror { .. }) && !self.is_dry_run()
     }
 
-    #[must_use]
     pub fn imports_kept(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.imports_kept)
     }
 
-    #[must_use]
     pub fn without_lost(&self) -> Option<&str> {
         self.pass.as_ref()?.without_lost.as_deref()
     }
 
-    #[must_use]
     pub fn keeps_owners(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.options.keep_owners)
     }
 
-    #[must_use]
     pub fn location(&self) -> Option<&LocationPass> {
         self.pass.as_ref()?.location.as_ref()
     }
 
     /// See [`LocationPass::gives_up`].
-    #[must_use]
     pub fn gives_up(&self) -> bool {
         !self.cancel && self.location().is_some_and(|location| location.gives_up)
     }
 
-    #[must_use]
     pub fn bytes_per_second(&self) -> Option<u64> {
         self.pass.as_ref()?.bytes_per_second
     }
 
-    #[must_use]
     pub fn reads_source(&self) -> bool {
         self.pass.as_ref().is_some_and(|pass| pass.reads_source)
     }
 
-    #[must_use]
     pub fn comparison(&self) -> Option<&Comparison> {
         self.pass.as_ref()?.comparison.as_ref()
     }
 
-    #[must_use]
     pub fn relocation(&self) -> Option<&Relocation> {
         self.pass.as_ref()?.relocation.as_ref()
     }
 
-    #[must_use]
     pub fn only_warns_of_tables(&self) -> bool {
         self.relocation() == Some(&Relocation::Warn)
     }
 
-    #[must_use]
     pub fn writes_tables(&self) -> bool {
         matches!(self.relocation(), Some(Relocation::Write { .. }))
     }
 
-    #[must_use]
     pub fn keep(&self) -> Option<&Keep> {
         self.pass.as_ref()?.keep.as_ref()
     }

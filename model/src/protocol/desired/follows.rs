@@ -17,7 +17,6 @@ pub struct Follows {
 
 impl Follows {
     /// Whether the pass may have listed only a part of the source.
-    #[must_use]
     pub fn is_partial(&self) -> bool {
         !self.prefixes.is_empty()
     }

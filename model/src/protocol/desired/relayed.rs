@@ -32,14 +32,12 @@ pub struct RelayedSource {
 }
 
 /// Identifies a place in [`fluvial_base::cache::CacheReport::reach`].
-#[must_use]
 pub fn place_id(sources: &[Endpoint]) -> String {
     let places: Vec<String> = sources.iter().map(|source| format!("{} {}", source.server(), source.uri)).collect();
     short_hash(&places.join("\0"), 16)
 }
 
 /// Names the probe of the buckets that pods write to. Unlike for reading, reaching a copy instead is not enough.
-#[must_use]
 pub fn write_probe_id(targets: &[Endpoint]) -> String {
     format!("writes-{}", place_id(targets))
 }

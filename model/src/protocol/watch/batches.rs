@@ -84,7 +84,6 @@ impl Batches {
     }
 
     /// When the next batch is complete, unless more paths come.
-    #[must_use]
     pub fn due(&self) -> Option<Duration> {
         let written = self.being_written.values().map(|span| end(*span, WRITE_WAIT));
         let earliest = written.chain(self.span.map(|span| end(span, BATCH_WAIT))).min()?;

@@ -25,14 +25,12 @@ pub enum Answer {
 /// A file's entity tag, without quotes, in a version with this count of `rewrites`. The tag does not depend on the
 /// digest, because a file gets its digest only when it is first copied. The dash tells S3 clients that the tag is not
 /// an MD5 hash.
-#[must_use]
 pub fn etag(file: &File, rewrites: Option<u32>) -> String {
     let rewrites = rewrites.map(|count| format!("-{count:x}")).unwrap_or_default();
     format!("{:x}-{:x}{rewrites}", file.mtime_ns, file.size)
 }
 
 /// A file's modification time, in whole seconds as HTTP has it.
-#[must_use]
 pub fn modified(file: &File) -> Timestamp {
     Timestamp::from_second(file.mtime_ns.div_euclid(1_000_000_000)).unwrap_or_default()
 }
@@ -70,7 +68,6 @@ impl Answer {
     }
 
     /// The response's headers, by lower-case name.
-    #[must_use]
     pub fn headers(&self, file: &File, tag: &str) -> Vec<(&'static str, String)> {
         let modified = DateTimePrinter::new().timestamp_to_rfc9110_string(&modified(file)).unwrap_or_default();
         let mut headers =
@@ -84,7 +81,6 @@ impl Answer {
     }
 
     /// The `Content-Range` header.
-    #[must_use]
     pub fn content_range(&self, file: &File) -> Option<String> {
         match self {
             Self::Part(range) => Some(format!("bytes {}-{}/{}", range.start, range.end - 1, file.size)),
@@ -94,7 +90,6 @@ impl Answer {
     }
 
     /// The bytes to send, if the request succeeds.
-    #[must_use]
     pub fn body(&self, file: &File) -> Option<Range<u64>> {
         match self {
             Self::Whole => Some(0..file.size),

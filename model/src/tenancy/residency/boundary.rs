@@ -22,7 +22,6 @@ pub struct Boundary<'a> {
 }
 
 impl<'a> Boundary<'a> {
-    #[must_use]
     pub fn of(grants: &'a Grants, clusters: &'a BTreeMap<String, Cluster>, object: &'a ObjectMeta) -> Self {
         Self { scope: Scope::of(grants, object), clusters }
     }
@@ -40,7 +39,6 @@ impl<'a> Boundary<'a> {
     }
 
     /// The folders in which the object may name paths on this cluster's machine.
-    #[must_use]
     pub fn folder_access(&self, cluster: &str) -> FolderAccess {
         if !self.is_confined() {
             return FolderAccess::Unrestricted;
@@ -146,7 +144,6 @@ impl<'a> Boundary<'a> {
     }
 
     /// Why the grants do not allow the cluster to do this work. The work's endpoints must have been confined already.
-    #[must_use]
     pub fn refusal(&self, cluster: &str, work: &Work) -> Option<String> {
         let (work, mut missing) = (work.underlying(), Vec::new());
         if self.scope.grants.is_open() || is_maintenance(work) {
@@ -177,7 +174,6 @@ impl<'a> Boundary<'a> {
     /// The work in the form in which the cluster may have it, or `None` if it may not. An operation's work that
     /// `is_assigned` already and loses a grant stays assigned, but paused and without Secrets, because an agent
     /// discards its progress when work is unassigned.
-    #[must_use]
     pub fn admit<'w>(&self, cluster: &str, work: &'w Work, is_assigned: bool) -> Option<Cow<'w, Work>> {
         if self.scope.grants.is_open() {
             return Some(Cow::Borrowed(work));
@@ -266,7 +262,6 @@ const fn is_maintenance(work: &Work) -> bool {
 }
 
 /// The cancelled form of work that cannot be resumed before it is stopped. `None` if the work has nothing to clean up.
-#[must_use]
 pub fn cancelled(mut work: Work) -> Option<Work> {
     match &mut work {
         Work::Migrate(copy) if copy.is_dry_run() || *copy.task() == Task::Check => return None,

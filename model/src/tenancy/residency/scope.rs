@@ -19,13 +19,11 @@ pub struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    #[must_use]
     pub fn of(grants: &'a Grants, object: &'a ObjectMeta) -> Self {
         Self { grants, namespace: &object.namespace, trusted: object.trusted() }
     }
 
     /// Whether the object may name any place.
-    #[must_use]
     pub fn is_exempt(&self) -> bool {
         self.trusted == Some(true) || self.grants.is_open()
     }
@@ -36,14 +34,12 @@ impl<'a> Scope<'a> {
     }
 
     /// Whether the hub may choose this cluster to do the object's work.
-    #[must_use]
     pub fn may_choose(&self, cluster: &str) -> bool {
         self.grants.allows_cluster(self.namespace, cluster) || self.is_unbound()
     }
 
     /// Like [`Self::may_choose`], but an exempt object may also use a cluster that it names, directly or through a
     /// folder there.
-    #[must_use]
     pub fn may_use(&self, cluster: &str, is_named: bool) -> bool {
         (is_named && self.is_exempt()) || self.may_choose(cluster)
     }
@@ -55,7 +51,6 @@ impl<'a> Scope<'a> {
 
     /// Whether a Placement may put a cache in this cluster. Without a grant the Placement must name the cluster, so
     /// that it does not spread everywhere when the last grant is deleted.
-    #[must_use]
     pub fn may_place(&self, cluster: &str, is_named: bool) -> bool {
         self.grants.allows_cluster(self.namespace, cluster) || (is_named && self.is_unbound())
     }
@@ -71,7 +66,6 @@ impl<'a> Scope<'a> {
     }
 
     /// Why nothing may be written to a dataset: it was cut over to a Storage that is not granted.
-    #[must_use]
     pub fn write_refusal(&self, dataset: &Dataset) -> Option<String> {
         if self.is_unbound() {
             return None;
@@ -80,14 +74,12 @@ impl<'a> Scope<'a> {
     }
 
     /// A message that names the `needs` which the namespace is not granted. `None` if all are granted.
-    #[must_use]
     pub fn lacks(&self, needs: &[Need]) -> Option<String> {
         self.grants.check(self.namespace, needs).err().map(|why| format!("NotGranted: {why}"))
     }
 
     /// The message that a cluster is not granted or, without `cluster`, that no cluster that could do the work is
     /// granted.
-    #[must_use]
     pub fn refusal(&self, cluster: Option<&str>) -> String {
         let need = cluster.map(|name| Need::Cluster(name.to_owned()));
         format!("NotGranted: {}", self.grants.refusal(self.namespace, need.as_slice()))
@@ -101,7 +93,6 @@ pub fn record_refusal(status: &mut OperationStatus, why: &str, now: Timestamp) {
 
 /// The clusters that may receive the credentials of a Storage or a repository in order to maintain it. These are the
 /// clusters that are granted to the largest number of the namespaces that may use the place.
-#[must_use]
 pub fn maintenance_clusters<T>(grants: &Grants, place: &Need, clusters: &BTreeMap<String, T>) -> BTreeSet<String> {
     let users: Vec<&String> =
         grants.namespaces.keys().filter(|it| !grants.is_open() && grants.allows(it, place)).collect();

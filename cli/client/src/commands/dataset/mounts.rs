@@ -125,9 +125,6 @@ fn is_scheme(text: &str) -> bool {
 }
 
 /// Returns a URI unchanged, and converts a local folder to a `file://` URI.
-///
-/// # Errors
-/// If it is neither.
 fn location_uri(location: &str) -> Result<String> {
     if location.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme)) {
         return Ok(location.to_owned());

@@ -23,14 +23,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Kubernetes {
     /// The pods of external engines, if any is enabled.
-    #[must_use]
     pub fn engine_pods(&self) -> Option<&EnginePods> {
         self.engine_pods.as_deref()
     }
 
     /// Whether engine work carries a template that differs from the cluster's own. Such work must not be sent to nodes,
     /// because a template contains commands that they would run.
-    #[must_use]
     pub fn has_foreign_template(&self, work: &Work) -> bool {
         let (Work::Engine(work), Some(pods)) = (work, self.engine_pods()) else { return false };
         let assigned = work.topology.as_ref().and_then(|topology| topology.template.as_ref());

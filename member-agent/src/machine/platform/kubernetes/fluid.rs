@@ -19,7 +19,6 @@ use super::{Kubernetes, api_problem, problem, refused};
 
 impl Kubernetes {
     /// Returns Fluid's status for a dataset, or `None` if Fluid does not serve it or has not been queried yet.
-    #[must_use]
     pub fn fluid_status(&self, dataset: &DatasetKey) -> Option<FluidStatus> {
         self.fluid_statuses().get(&(dataset.namespace.clone(), dataset.name.clone())).cloned()
     }
@@ -50,9 +49,6 @@ impl Kubernetes {
     }
 
     /// Deletes the Fluid DataLoad.
-    ///
-    /// # Errors
-    /// If the API request fails.
     pub async fn remove_load(&self, work: &LoadWork) -> Result<(), Problem> {
         match self.loads(work).0.delete(&name(work), &DeleteParams::default()).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),

@@ -39,7 +39,6 @@ pub struct Gate {
 
 impl Gate {
     /// Creates the service. Node agent pods must run in the agent's namespace.
-    #[must_use]
     pub fn new(client: Client, link: HubLink, ledger: Ledger) -> Self {
         let account = format!("system:serviceaccount:{}:{NODE}", client.default_namespace());
         Self { client, link, ledger, account, permits: Semaphore::new(MAX_CONCURRENT_JOINS) }

@@ -77,7 +77,6 @@ pub struct Installation {
 
 impl Installation {
     /// The installation in the client's default namespace.
-    #[must_use]
     pub fn new(client: Client) -> Self {
         let namespace = client.default_namespace().to_owned();
         Self { client, namespace }
@@ -88,9 +87,6 @@ impl Installation {
     }
 
     /// Fills an empty data directory with the stored identity, or joins to get one.
-    ///
-    /// # Errors
-    /// If a request to the API server or the hub fails.
     pub async fn identify(&self, data_dir: &Path) -> Result<(), Error> {
         let dir = DataDir::open(data_dir).map_err(Error::Identity)?;
         if dir.agent().map_err(Error::Identity)?.is_some() {
@@ -144,9 +140,6 @@ impl Installation {
     }
 
     /// The current sidecar configuration for reader pods.
-    ///
-    /// # Errors
-    /// If the identity cannot be read.
     pub fn sidecar(
         &self,
         data_dir: &Path,
@@ -249,9 +242,6 @@ impl Installation {
     }
 
     /// Uninstalls everything, including this agent.
-    ///
-    /// # Errors
-    /// If an API request fails.
     pub async fn remove(&self) -> Result<(), Error> {
         self.remove_definitions(crd::kinds().chain(crd::hub_kinds()).collect()).await?;
         match uninstall::remove(&self.client).await {

@@ -83,9 +83,6 @@ impl Kubernetes {
     }
 
     /// Pauses a job, if it has started.
-    ///
-    /// # Errors
-    /// If an API request fails.
     pub async fn pause_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
         let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
@@ -99,9 +96,6 @@ impl Kubernetes {
     }
 
     /// Stops and deletes an unassigned job.
-    ///
-    /// # Errors
-    /// If an API request fails.
     pub async fn remove_process(&self, work: &ProcessWork) -> Result<(), Problem> {
         let all = self.processes(&work.dataset.namespace);
         let existing = all.get_opt(&work.name).await.map_err(|error| api_problem(&error))?;
@@ -115,9 +109,6 @@ impl Kubernetes {
     }
 
     /// Returns the logs of a job's pods, starting at `offset`.
-    ///
-    /// # Errors
-    /// If an API request fails.
     pub async fn process_log(&self, operation: &str, offset: u64, length: u32) -> Result<Vec<u8>, Problem> {
         let of_it = ListParams::default().labels(&format!("{OPERATION}={operation}"));
         // Read the pods as untyped objects, because the parser for `Pod` adds much code and only one field is needed.

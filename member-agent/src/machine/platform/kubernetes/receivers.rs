@@ -62,9 +62,6 @@ impl Kubernetes {
     }
 
     /// Stops the pod of a sync.
-    ///
-    /// # Errors
-    /// If the API server fails.
     pub async fn remove_receiver(&self, work: &MigrateWork) -> Result<(), Problem> {
         if self.installation.is_none() {
             return Ok(());

@@ -150,13 +150,11 @@ impl Signer {
     }
 
     /// Reports that the store refused a request's credential. Returns whether to sign and send it once more.
-    #[must_use]
     pub fn refused(&self, signed: &Signed) -> bool {
         matches!((&self.identity, &signed.0), (Identity::Renewed(slot), Some(secret)) if slot.refused(secret))
     }
 
     /// Whether both signers have the same keys, or obtain them in the same way.
-    #[must_use]
     pub fn same_identity(&self, other: &Self) -> bool {
         match (&self.identity, &other.identity) {
             (Identity::Anonymous, Identity::Anonymous) => true,
@@ -167,21 +165,16 @@ impl Signer {
     }
 
     /// Whether requests stay unsigned.
-    #[must_use]
     pub fn is_anonymous(&self) -> bool {
         matches!(self.identity, Identity::Anonymous)
     }
 
     /// The current OAuth 2 token, without the word `Bearer`, if requests carry one.
-    ///
-    /// # Errors
-    /// As [`Signer::sign`].
     pub async fn bearer(&self, op: &'static str) -> Result<Option<String>, TransferError> {
         Ok(if let Some(Secret::Bearer(token)) = self.secret(op).await?.as_deref() { Some(token.clone()) } else { None })
     }
 
     /// The shared access signature, without a `?`, if requests carry one.
-    #[must_use]
     pub fn sas_token(&self) -> Option<&str> {
         let Identity::Fixed(secret) = &self.identity else { return None };
         if let Secret::Sas(token) = &**secret { Some(token) } else { None }

@@ -117,9 +117,6 @@ impl Objects {
     }
 
     /// All objects below a directory. `None` if there are more than `most`, or if one of their keys is no valid path.
-    ///
-    /// # Errors
-    /// If a list request fails.
     pub async fn descendants(
         &self,
         directory: &RelativePath,
@@ -154,9 +151,6 @@ impl Objects {
 
     /// Looks up a name that may well be missing. Under a policy with an `s3:prefix` condition, Ceph denies access to missing
     /// keys, so after a denial the listing decides.
-    ///
-    /// # Errors
-    /// As [`Reader::stat`].
     pub async fn find(&self, path: &RelativePath) -> Result<Found, TransferError> {
         let found = self.stat(path).await;
         if matches!(found, Err(TransferError::Denied { .. })) {
@@ -169,9 +163,6 @@ impl Objects {
     }
 
     /// Returns whether a directory exists and whether it is empty.
-    ///
-    /// # Errors
-    /// If the list request fails.
     pub async fn directory(&self, directory: &RelativePath) -> Result<Option<Level>, TransferError> {
         let prefix = self.marker(directory);
         let keys = self.first(&prefix, "/", 2).await?;
@@ -199,9 +190,6 @@ impl Objects {
     }
 
     /// Writes the marker object of a directory, with its mode.
-    ///
-    /// # Errors
-    /// When the store refuses.
     pub async fn put_directory(&self, path: &RelativePath, mode: u32) -> Result<(), TransferError> {
         let key = self.marker(path);
         if key.is_empty() {

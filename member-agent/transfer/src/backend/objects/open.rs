@@ -32,9 +32,6 @@ const AZURE_DOMAINS: [&str; 3] = ["core.windows.net", "core.chinacloudapi.cn", "
 
 impl Objects {
     /// Opens `s3://`, `cos://` or `obs://` followed by `rest`.
-    ///
-    /// # Errors
-    /// If the URI or an option is invalid.
     pub fn s3(location: &Location, rest: &str) -> Result<Self, TransferError> {
         location.check_options().map_err(|why| location.bad(why))?;
         if rest.split('/').next().is_some_and(|bucket| bucket.ends_with("--x-s3")) {
@@ -102,9 +99,6 @@ impl Location {
     ///
     /// The files are read now, and backends that are opened afterwards obtain new credentials. Options that the location
     /// already has are left out.
-    ///
-    /// # Errors
-    /// If an option, a variable or a file is invalid.
     pub async fn settings(&self) -> Result<BTreeMap<String, String>, TransferError> {
         let (scheme, rest) = self.split()?;
         let Some(store) = backends::store(scheme) else { return Ok(BTreeMap::new()) };

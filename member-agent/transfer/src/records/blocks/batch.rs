@@ -12,9 +12,6 @@ type Put<'a> = &'a dyn Fn(Vec<u8>) -> Result<(), TransferError>;
 
 impl BlockStore {
     /// Runs `build`, and returns once the blocks that it has put are durable.
-    ///
-    /// # Errors
-    /// If `build` fails, or a block cannot be stored.
     pub fn in_batches<T, E: From<TransferError>>(&self, build: impl FnOnce(Put<'_>) -> Result<T, E>) -> Result<T, E> {
         let batch = RefCell::new(Batch::default());
         let built = build(&|block| batch.borrow_mut().push(block).map_or(Ok(()), |full| self.put_all(&full)))?;

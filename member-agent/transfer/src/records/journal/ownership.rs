@@ -85,9 +85,6 @@ impl Journal {
     }
 
     /// Leaves the files of a failed job to the next one with the same target. Returns whether there are any.
-    ///
-    /// # Errors
-    /// When the journal cannot be used.
     pub fn keep(&self, job: &str) -> Result<bool, TransferError> {
         let keeps = matches!(self.job(job)?, Some((_, _, Stage::Copying | Stage::Kept))) && self.has_progress(job)?;
         if keeps {
@@ -97,17 +94,11 @@ impl Journal {
     }
 
     /// Whether [`Journal::keep`] has kept the job's files.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn is_kept(&self, job: &str) -> Result<bool, TransferError> {
         Ok(matches!(self.job(job)?, Some((_, _, Stage::Kept))))
     }
 
     /// Whether a mirror may have been written to since the pass that ended with the manifest `root`.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn has_written_since(&self, job: &str, root: Option<Root>) -> Result<bool, TransferError> {
         Ok(self.job(job)?.is_some_and(|(_, last, stage)| stage == Stage::Updating || last != root))
     }
@@ -119,18 +110,12 @@ impl Journal {
     }
 
     /// Forgets the files of a copy that has been removed, so that no plan counts on them.
-    ///
-    /// # Errors
-    /// When the journal cannot be written.
     pub fn forget_copies_at(&self, target: &str) -> Result<(), TransferError> {
         let sql = "DELETE FROM files WHERE job IN (SELECT job FROM jobs WHERE target = ?1)";
         self.with("forget copy", |connection| connection.execute(sql, [target]).map(drop))
     }
 
     /// Whether the job has unfinished uploads.
-    ///
-    /// # Errors
-    /// When the journal cannot be read.
     pub fn has_uploads(&self, job: &str) -> Result<bool, TransferError> {
         Ok(!self.uploads(job)?.is_empty())
     }

@@ -16,9 +16,6 @@ const CREATE_NAMED: &str = "CREATE TABLE IF NOT EXISTS named_changes
 
 impl Listing {
     /// Adds a row to the report.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn report(&self, file: &ReportedFile) -> Result<(), TransferError> {
         self.with("write report", |connection| put_reported(connection, file))
     }
@@ -31,9 +28,6 @@ impl Listing {
     }
 
     /// Takes a path out of the report.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn clear_report(&self, path: &RelativePath) -> Result<(), TransferError> {
         let sql = "DELETE FROM reported WHERE path = ?1";
         self.with("write report", |connection| connection.prepare_cached(sql)?.execute([path.as_str()]).map(drop))
@@ -54,9 +48,6 @@ impl Listing {
     }
 
     /// Why a path is in the report, if it is.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn reported(&self, path: &RelativePath) -> Result<Option<FileReason>, TransferError> {
         self.reason_of(path.as_str())
     }
@@ -145,9 +136,6 @@ impl Listing {
     }
 
     /// Stores the report in the block store, and returns its summary. An empty report has the default summary.
-    ///
-    /// # Errors
-    /// When the file cannot be read or a block cannot be stored.
     pub fn store_report(&self, blocks: &BlockStore) -> Result<Summary, TransferError> {
         self.store_rows("SELECT * FROM reported ORDER BY path", blocks)
     }

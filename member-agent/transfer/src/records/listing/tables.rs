@@ -33,9 +33,6 @@ pub struct Metadata {
 impl Listing {
     /// Finds the metadata files whose absolute paths may break when the dataset moves, skipping the paths for which
     /// `is_foreign` is true. Besides commits, it returns the last `most` such files of each directory.
-    ///
-    /// # Errors
-    /// When the file cannot be read.
     pub fn metadata(&self, most: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
         let (mut rows, mut logs) = (Rows::of(self), BTreeMap::<_, TableLog>::new());
         while let Some(row) = rows.next()? {

@@ -22,9 +22,6 @@ impl Listing {
     /// Lists sources in order to read all their files, or the files of the version `root`. Files without digests are
     /// recognised by their times, so for such a version the full metadata is fetched, which an object store's listing
     /// lacks.
-    ///
-    /// # Errors
-    /// As [`Listing::of`].
     pub async fn to_read(
         file: &Path,
         mounts: &[OpenMount],

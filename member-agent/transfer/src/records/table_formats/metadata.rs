@@ -22,7 +22,6 @@ fn is_metadata_name(name: &str) -> bool {
 
 /// For a metadata file, the directory that it describes: the parent of the first component of its path that looks like
 /// metadata.
-#[must_use]
 pub fn described_directory(path: &RelativePath) -> Option<RelativePath> {
     let mut start = 0_usize;
     for name in path.as_str().split('/') {
@@ -35,7 +34,6 @@ pub fn described_directory(path: &RelativePath) -> Option<RelativePath> {
 }
 
 /// Why a metadata file is known to have an absolute path, without reading it.
-#[must_use]
 pub fn absolute_by_name(path: &RelativePath) -> Option<&'static str> {
     let path = format!("/{path}");
     ABSOLUTE.into_iter().find(|(directory, _)| path.contains(&format!("/{directory}/"))).map(|(_, why)| why)
@@ -43,7 +41,6 @@ pub fn absolute_by_name(path: &RelativePath) -> Option<&'static str> {
 
 /// Whether a file is only a hint that saves a table's readers a listing. Readers cope if it is missing, but fail if it
 /// exists and cannot be read.
-#[must_use]
 pub fn is_hint(path: &RelativePath) -> bool {
     HINTS.iter().any(|name| path.as_str().ends_with(name))
         && Commit::at(path).is_some_and(|it| it.role == Role::Pointer)

@@ -71,12 +71,10 @@ pub struct CutoverOptions<'a> {
 
 /// The steps that several modes share use these methods. An action of another mode has the default options.
 impl<'a> MigrateAction<'a> {
-    #[must_use]
     pub fn sync(self) -> SyncOptions<'a> {
         if let Self::Sync(options) = self { options } else { SyncOptions::default() }
     }
 
-    #[must_use]
     pub fn cutover(self) -> CutoverOptions<'a> {
         match self {
             Self::Cutover(options) | Self::UndoCutover(options) | Self::ReplaceLostSource(options) => options,
@@ -84,13 +82,11 @@ impl<'a> MigrateAction<'a> {
         }
     }
 
-    #[must_use]
     pub fn mirror(self) -> MirrorOptions<'a> {
         if let Self::Sync(options) = self { options.mirror } else { self.cutover().mirror }
     }
 
     /// Whether the user consents to taking a copy from its present owner.
-    #[must_use]
     pub fn takes_over(self) -> bool {
         match self {
             Self::Verify(options) | Self::VerifyOldSource(options) => options.take_over,
@@ -99,24 +95,20 @@ impl<'a> MigrateAction<'a> {
     }
 
     /// Whether every file of the source is read, even if it looks unchanged.
-    #[must_use]
     pub fn reads_every_file(self) -> bool {
         if let Self::VerifyOldSource(options) = self { options.read_source } else { self.cutover().read_source }
     }
 
     /// Whether the action reads the sources that the dataset had before its cutover, and writes nothing.
-    #[must_use]
     pub const fn reads_old_sources(self) -> bool {
         matches!(self, Self::VerifyOldSource(_) | Self::UndoCutover(_))
     }
 
-    #[must_use]
     pub const fn replaces_lost_source(self) -> bool {
         matches!(self, Self::ReplaceLostSource(_))
     }
 
     /// Whether the action copies a dataset's files to a target. The others only check or switch what exists.
-    #[must_use]
     pub const fn copies_dataset(self) -> bool {
         matches!(self, Self::Copy | Self::Move | Self::Sync(_) | Self::Cutover(_))
     }
@@ -124,7 +116,6 @@ impl<'a> MigrateAction<'a> {
 
 impl DataMigrateSpec {
     /// The work that this spec asks for.
-    #[must_use]
     pub fn action(&self) -> MigrateAction<'_> {
         let mirror = MirrorOptions {
             allow_empty: self.allow_empty,

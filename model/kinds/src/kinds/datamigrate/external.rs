@@ -41,7 +41,6 @@ pub struct ExternalStorage {
 
 impl ExternalStorage {
     /// Whether the location is a PersistentVolumeClaim.
-    #[must_use]
     pub fn is_claim(&self) -> bool {
         Uri::parse(&self.uri).is_ok_and(|uri| uri.is_claim())
     }
@@ -49,7 +48,6 @@ impl ExternalStorage {
     /// Converts a URI in JuiceFS's form `minio://HOST[:PORT]/BUCKET/PREFIX` by moving the host into the options. If the
     /// options already name an endpoint and the URI has no port, it is left alone and means `minio://BUCKET/PREFIX`, as
     /// in a Dataset.
-    #[must_use]
     pub fn normalized(&self) -> Self {
         let mut normal = self.clone();
         let names = self.options.keys().chain(self.encrypt_options.iter().map(|option| &option.name));

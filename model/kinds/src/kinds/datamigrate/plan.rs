@@ -72,13 +72,11 @@ pub struct MigratePlan {
 
 impl MigratePlan {
     /// The cluster whose agent opens the sources.
-    #[must_use]
     pub fn reader(&self) -> &str {
         if self.through.is_empty() { &self.executor } else { &self.through }
     }
 
     /// The two ends of each leg. A plan from an earlier release has no legs, so its two clusters are returned instead.
-    #[must_use]
     pub fn hops(&self) -> Vec<(Site, Site)> {
         if self.legs.is_empty() {
             return vec![(Site::of_cluster(&self.from_cluster), Site::of_cluster(&self.to_cluster))];
@@ -102,7 +100,6 @@ impl Room {
     const PER_FILE: Self = Self { agent_bytes: 1000, hub_bytes: 450 };
 
     /// `None` for a source that is too small for the space to matter.
-    #[must_use]
     pub fn for_files(files: u64) -> Option<Self> {
         (files >= LARGE_LISTING).then(|| Self {
             agent_bytes: files.saturating_mul(Self::PER_FILE.agent_bytes),
@@ -129,7 +126,6 @@ pub enum LegKind {
 }
 
 impl LegKind {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",

@@ -140,7 +140,6 @@ pub enum CheckResult {
 
 impl CheckResult {
     /// The reason of an operation that ends with this result.
-    #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
             Self::NotChecked => Reason::NotChecked,
@@ -184,7 +183,6 @@ pub struct Ends {
 }
 
 impl Ends {
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         !self.source && !self.target
     }

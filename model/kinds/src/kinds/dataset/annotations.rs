@@ -44,7 +44,6 @@ pub(crate) fn validate_read_contents(metadata: &ObjectMeta, errors: &mut FieldEr
 }
 
 /// The interval for periodic scans, if set and valid.
-#[must_use]
 pub fn every(metadata: &ObjectMeta) -> Option<SignedDuration> {
     let every: SignedDuration = metadata.annotations.get(EVERY)?.trim().parse().ok()?;
     (MIN_INTERVAL..=MAX_INTERVAL).contains(&every).then_some(every)
@@ -62,13 +61,11 @@ pub const KEEP_VERSIONS: &str = "fluvial.io/keep-versions";
 pub const KEEP_VERSIONS_FOR: &str = "fluvial.io/keep-versions-for";
 
 /// The value of [`KEEP_VERSIONS`], if set and valid.
-#[must_use]
 pub fn keep_versions(metadata: &ObjectMeta) -> Option<usize> {
     metadata.annotations.get(KEEP_VERSIONS)?.trim().parse().ok().filter(|count| (1..=1000).contains(count))
 }
 
 /// The value of [`KEEP_VERSIONS_FOR`], if set and valid.
-#[must_use]
 pub fn keep_versions_for(metadata: &ObjectMeta) -> Option<SignedDuration> {
     parse_duration(metadata.annotations.get(KEEP_VERSIONS_FOR)?)
 }
@@ -89,7 +86,6 @@ pub(crate) fn validate_history(metadata: &ObjectMeta, errors: &mut FieldErrors) 
 pub const LOAD_FIRST: &str = "fluvial.io/load-first";
 
 /// The tier that the dataset must be loaded into before its pods start, if any.
-#[must_use]
 pub fn load_first(metadata: &ObjectMeta) -> Option<LoadTier> {
     match metadata.labels.get(LOAD_FIRST)?.as_str() {
         "disk" => Some(LoadTier::Disk),

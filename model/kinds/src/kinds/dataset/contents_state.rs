@@ -24,7 +24,6 @@ pub struct ContentsState {
 }
 
 impl ContentsState {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

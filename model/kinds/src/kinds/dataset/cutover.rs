@@ -57,19 +57,16 @@ pub struct LeftOutEntries {
 }
 
 impl LeftOutEntries {
-    #[must_use]
     pub fn of(report: &Summary) -> Self {
         Self { count: report.count(FileReason::Unsupported), hash: report.unsupported_hash.clone() }
     }
 
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Whether `found` is empty or has the same entries as this record. Without both hashes, only the counts are
     /// compared.
-    #[must_use]
     pub fn covers(&self, found: &Self) -> bool {
         let lacks_hash = self.hash.is_empty() || found.hash.is_empty();
         found.is_empty() || (found.count == self.count && (lacks_hash || found.hash == self.hash))
@@ -95,7 +92,6 @@ impl Cutover {
     /// The mirror as a source, with the include and exclude patterns of `mounts`. The cutover's own exclusions come
     /// last, so that no `!` pattern overrides them. `followLinks` is dropped, because the mirror already has the files
     /// that the links led to, and a new link could lead anywhere.
-    #[must_use]
     pub fn filtered_source(&self, mounts: &[Mount]) -> Mount {
         let SourceFilter { include, mut exclude, .. } = merged_filter(mounts);
         exclude.extend(self.source.exclude.iter().cloned());

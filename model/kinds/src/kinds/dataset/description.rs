@@ -24,7 +24,6 @@ pub struct DescriptionStatus {
 
 impl DescriptionStatus {
     /// When the current write times out, or when a failed write is retried.
-    #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
         self.writing.as_ref().map(|write| write.deadline).or(self.failure.as_ref().and_then(|it| it.retry_time))
     }

@@ -150,7 +150,6 @@ pub struct RestorePoint {
 
 impl RestorePoint {
     /// When the restore point expires. `None` while the copies still have this version as their current one.
-    #[must_use]
     pub fn expiry(&self) -> Option<Timestamp> {
         let keep = SignedDuration::from_secs(self.keep_seconds.into());
         let start = self.superseded_time?.max(self.extended_time.unwrap_or(Timestamp::MIN));
@@ -166,7 +165,6 @@ impl RestorePoint {
 }
 
 /// [`Version::listing`] for the root of a manifest without digests.
-#[must_use]
 pub fn listing_hash(root: &str) -> String {
     root.chars().take(16).collect()
 }
@@ -193,20 +191,17 @@ impl Version {
     }
 
     /// When the version last became current.
-    #[must_use]
     pub fn changed_time(&self) -> Timestamp {
         self.gaps.last().map_or(self.time, |gap| gap.until)
     }
 
     /// The manifest of this version that has the most digests.
-    #[must_use]
     pub fn digests(&self) -> KnownDigests {
         KnownDigests::choose(&self.root, self.digested, self.files, self.known_digests.as_ref())
     }
 
     /// The numbers of the earlier versions whose files this version still has, and whose jobs therefore count in its
     /// lineage.
-    #[must_use]
     pub fn inherited(&self) -> &[u64] {
         self.inherits.as_ref().map_or(&[], |inheritance| &inheritance.versions)
     }
@@ -216,7 +211,6 @@ impl Version {
         std::iter::once(&self.root).chain(&self.aliases).map(String::as_str)
     }
 
-    #[must_use]
     pub fn has_root(&self, root: &str) -> bool {
         self.roots().any(|own| own == root)
     }
@@ -248,7 +242,6 @@ pub enum Cause {
 }
 
 impl Cause {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Scan => "scan",

@@ -32,7 +32,6 @@ pub enum HomeState {
 }
 
 impl HomeState {
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "Ready",
@@ -120,7 +119,6 @@ pub struct CopyAccount {
 
 impl Home {
     /// A new, incomplete copy at `uri`. `operation` is the uid of the operation that starts it.
-    #[must_use]
     pub fn new(storage: &Storage, uri: &Uri, operation: &str, mirror: bool, now: Timestamp) -> Self {
         Self {
             storage: storage.metadata.name.clone(),
@@ -147,13 +145,11 @@ impl Home {
     }
 
     /// The copy's place, for overlap checks. For a folder, the cluster takes the role of the server.
-    #[must_use]
     pub fn place(&self) -> Option<Place> {
         Place::new(&self.uri, if self.uri.starts_with("file://") { &self.cluster } else { &self.server })
     }
 
     /// The state that users see. If the copy has an outage and is not being removed, this is the reason of the outage.
-    #[must_use]
     pub fn state_name(&self) -> &str {
         match &self.outage {
             Some(outage) if self.state != HomeState::Removing => outage.reason.as_str(),
@@ -162,7 +158,6 @@ impl Home {
     }
 
     /// Whether the version with this root can be read from the copy.
-    #[must_use]
     pub fn holds(&self, root: &str) -> bool {
         // An incomplete copy still has its kept versions, because an unfinished pass has set aside every file that it
         // replaced.
@@ -171,40 +166,34 @@ impl Home {
     }
 
     /// Like [`Self::holds`], but also requires that no file of the version is known to be lost.
-    #[must_use]
     pub fn holds_whole(&self, root: &str) -> bool {
         self.holds(root) && !self.keeping.damaged.contains_key(root)
     }
 
     /// Whether the copy has a version as its own or keeps it, even if some files are lost or unreachable. A copy that
     /// is being removed does not count.
-    #[must_use]
     pub fn has_files_of(&self, version: &Version) -> bool {
         let has = |root: &str| self.root == root || self.kept.iter().any(|kept| kept == root);
         self.state != HomeState::Removing && version.roots().any(has)
     }
 
     /// Whether all files of a version can be read from the copy now.
-    #[must_use]
     pub fn supplies(&self, version: &Version) -> bool {
         self.outage.is_none() && version.roots().any(|root| self.holds_whole(root))
     }
 
     /// Whether the copy is Ready, and its own files are the version with this root.
-    #[must_use]
     pub fn is_ready_with(&self, root: &str) -> bool {
         self.state == HomeState::Ready && self.root == root
     }
 
     /// Identifies the copy among the dataset's copies, as `STORAGE=URI`.
-    #[must_use]
     pub fn id(&self) -> String {
         format!("{}={}", self.storage, self.uri)
     }
 
     /// Whether this copy was made in `storage`. Copies from earlier releases have no Storage uid, and are matched by
     /// cluster and URI. For a folder the cluster must always match, because the URI does not identify the machine.
-    #[must_use]
     pub fn is_in(&self, storage: &Storage) -> bool {
         self.storage == storage.metadata.name
             && (self.storage_uid.is_empty() || self.storage_uid == storage.metadata.uid)

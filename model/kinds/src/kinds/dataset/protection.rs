@@ -115,13 +115,11 @@ pub struct CopyTask {
 
 impl Protection {
     /// Whether a CopyRule has chosen this Storage.
-    #[must_use]
     pub fn has_chosen(&self, storage: &str) -> bool {
         self.rules.iter().any(|state| !state.rule.is_empty() && state.storages.iter().any(|name| name == storage))
     }
 
     /// The most copies that a CopyRule asks for.
-    #[must_use]
     pub fn wanted(&self) -> Option<u32> {
         self.rules.iter().filter(|state| !state.rule.is_empty()).map(|state| state.wanted).max()
     }

@@ -132,7 +132,6 @@ fn absolute_time(reference: &str) -> Option<Timestamp> {
 }
 
 /// The time that a reference names: an absolute one, `yesterday`, or a duration such as `2h-ago`.
-#[must_use]
 pub fn time(reference: &str, now: Timestamp) -> Option<Timestamp> {
     let age = match reference {
         "yesterday" => Some(SignedDuration::from_hours(24)),
@@ -142,13 +141,11 @@ pub fn time(reference: &str, now: Timestamp) -> Option<Timestamp> {
 }
 
 /// Splits `NAME` or `NAME@REF`. After a bare `@` the reference is empty, and so invalid.
-#[must_use]
 pub fn split_reference(text: &str) -> (&str, Option<&str>) {
     text.split_once('@').map_or((text, None), |(name, reference)| (name, Some(reference)))
 }
 
 /// Splits `NAME[@REF][:PATH]` before the path. The colons of a time of day belong to the reference.
-#[must_use]
 pub fn split_path(text: &str) -> (&str, &str) {
     let Some(first) = text.find(':') else { return (text, "") };
     let ends_time = |end: &usize| match split_reference(&text[..*end]) {
@@ -161,7 +158,6 @@ pub fn split_path(text: &str) -> (&str, &str) {
 }
 
 /// Why `tag` is not a valid tag; `None` if it is valid.
-#[must_use]
 pub fn tag_problem(tag: &str) -> Option<&'static str> {
     let is_valid = tag.len() <= MAX_REFERENCE_BYTES
         && tag.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -170,7 +166,6 @@ pub fn tag_problem(tag: &str) -> Option<&'static str> {
 }
 
 /// Why `reference` is not a valid version reference; `None` if it is valid.
-#[must_use]
 pub fn reference_problem(reference: &str) -> Option<&'static str> {
     if absolute_time(reference).is_some() {
         None

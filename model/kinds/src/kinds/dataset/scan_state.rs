@@ -72,7 +72,6 @@ const fn is_zero(count: &u64) -> bool {
 }
 
 impl ScanState {
-    #[must_use]
     pub const fn phase(&self) -> ScanPhase {
         if self.is_running() {
             ScanPhase::Running
@@ -85,25 +84,21 @@ impl ScanState {
         }
     }
 
-    #[must_use]
     pub const fn is_running(&self) -> bool {
         self.listing_changes.is_some()
     }
 
     /// Whether a change was reported that no finished scan covers.
-    #[must_use]
     pub const fn has_pending_change(&self) -> bool {
         self.source_changes > self.listed_changes
     }
 
     /// Whether an operation has requested a scan, and no scan has succeeded or failed since.
-    #[must_use]
     pub const fn has_open_request(&self) -> bool {
         self.scans_requested > self.scans_answered
     }
 
     /// Whether a scan has succeeded or failed since [`Self::request`] returned this number.
-    #[must_use]
     pub const fn has_answered(&self, request: u64) -> bool {
         self.scans_answered >= request
     }
