@@ -51,7 +51,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let line = |line: &str| {
         let (package, licence) = line.split_once('\t')?;
         let mut words = package.split(' ');
-        let (name, version) = (words.next()?, words.next()?.trim_start_matches('v'));
+        let name = words.next()?;
+        let version = words.next()?.trim_start_matches('v');
         Some(format!("{name}\t{version}\t{}\n", licence.trim_end_matches(" (*)")))
     };
     let packages: BTreeSet<String> = String::from_utf8(output.stdout)?.lines().filter_map(line).collect();

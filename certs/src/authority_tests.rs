@@ -46,7 +46,8 @@ fn every_identity_round_trips_through_a_certificate() {
 
 #[test]
 fn a_leaf_is_signed_by_the_authority_for_the_key_of_the_request() {
-    let (authority, csr) = (authority(), csr());
+    let authority = authority();
+    let csr = csr();
     let leaf = authority.issue(&csr, &user("ann", &["x", "y"]), &[], at(0), DAY).unwrap();
     let bytes = der(&leaf.cert_pem);
     let (_, root) = X509Certificate::from_der(authority.certificate()).unwrap();
@@ -149,7 +150,8 @@ fn an_invalid_identity_is_not_issued() {
 
 #[test]
 fn two_leaves_for_one_key_have_two_serials() {
-    let (authority, csr) = (authority(), csr());
+    let authority = authority();
+    let csr = csr();
     let issue = || authority.issue(&csr, &hub(1), &[], at(0), DAY).unwrap().serial;
     assert_ne!(issue(), issue());
 }
@@ -173,7 +175,8 @@ fn authority_round_trips_through_pem() {
 
 #[test]
 fn an_authority_with_a_foreign_key_or_a_leaf_in_its_place_is_refused() {
-    let (first, second) = (authority(), authority());
+    let first = authority();
+    let second = authority();
     assert!(matches!(Authority::from_pem(&first.cert_pem(), &second.key_pem()), Err(Error::KeyMismatch)));
     let site = Site::new();
     let key = KeyPair::generate().unwrap();

@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn the_chain_is_the_leaf_and_the_root_that_issued_it() {
-        let (old, new) = (Site::new(), Site::new());
+        let old = Site::new();
+        let new = Site::new();
         let key = KeyPair::generate().unwrap();
         let leaf = new.leaf(&key, &testing::hub(1));
         let roots = format!("{}{}", old.authority.cert_pem(), new.authority.cert_pem());
@@ -166,7 +167,8 @@ mod tests {
 
     #[test]
     fn chain_verifies_against_either_root_during_rotation() {
-        let (old, new) = (Site::new(), Site::new());
+        let old = Site::new();
+        let new = Site::new();
         let key = KeyPair::generate().unwrap();
         let vouched = old.authority.cross_sign(&new.authority, old.now).unwrap();
         let all = format!("{}{vouched}{}", new.authority.cert_pem(), old.authority.cert_pem());
@@ -186,7 +188,8 @@ mod tests {
 
     #[test]
     fn parts_that_do_not_belong_together_are_refused() {
-        let (site, other) = (Site::new(), Site::new());
+        let site = Site::new();
+        let other = Site::new();
         let key = KeyPair::generate().unwrap();
         let leaf = site.leaf(&key, &testing::hub(1)).cert_pem;
         let root = site.authority.cert_pem();

@@ -82,7 +82,8 @@ pub fn certificate(kubeconfig: &str) -> Option<UserCertificate> {
 /// Returns the kubeconfig `old` with the credentials and CAs of `new`, keeping its server, namespace and other
 /// settings. Returns `None` unless each kubeconfig has exactly one cluster and one user.
 pub fn renewed(old: &str, new: &str) -> Option<String> {
-    let (mut old, new): (Value, Value) = (serde_yaml_ng::from_str(old).ok()?, serde_yaml_ng::from_str(new).ok()?);
+    let mut old: Value = serde_yaml_ng::from_str(old).ok()?;
+    let new: Value = serde_yaml_ng::from_str(new).ok()?;
     if [&old, &new].iter().any(|config| config["clusters"].get(1).or(config["users"].get(1)).is_some()) {
         return None;
     }
@@ -110,8 +111,8 @@ mod tests {
     #[test]
     fn a_renewal_replaces_only_credentials_and_authorities() {
         let config = |url, ca: &[u8], token, namespace| render(url, ca, "admin", &json!({ "token": token }), namespace);
-        let (old, new) =
-            (config("https://a", b"1", "old", "team").unwrap(), config("", b"2", "new", "default").unwrap());
+        let old = config("https://a", b"1", "old", "team").unwrap();
+        let new = config("", b"2", "new", "default").unwrap();
         assert_eq!(renewed(&old, &new), config("https://a", b"2", "new", "team").ok());
         assert_eq!(renewed("users: []", &new), None);
     }

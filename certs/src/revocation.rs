@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn certificates_from_a_replaced_ca_are_denied() {
-        let (old, new) = (SpkiPin::of_spki(b"old"), SpkiPin::of_spki(b"new"));
+        let old = SpkiPin::of_spki(b"old");
+        let new = SpkiPin::of_spki(b"new");
         let list = DenyList::new(Denied { authorities: BTreeSet::from([old]), ..Denied::default() });
         let of = |authority| Verified { authority, ..leaf("a", 0) };
         assert!(matches!(list.check(&of(Some(old))), Err(Revoked::Authority { .. })));
@@ -203,7 +204,9 @@ mod tests {
 
     #[test]
     fn one_serial_is_denied_and_the_next_of_the_same_cluster_is_not() {
-        let (list, first, second) = (DenyList::default(), leaf("a", 0), leaf("a", 0));
+        let list = DenyList::default();
+        let first = leaf("a", 0);
+        let second = leaf("a", 0);
         list.deny_serial(&first.serial);
         let refused = Revoked::Serial { serial: first.serial.clone(), identity: "cluster/a".into() };
         assert_eq!(list.check(&first), Err(refused));

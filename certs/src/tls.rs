@@ -150,7 +150,8 @@ pub fn newcomer_client_config(
     alpn: &[u8],
 ) -> Result<ClientConfig, Error> {
     let provider = provider();
-    let (roots, denied) = (root_store(roots)?, Arc::default());
+    let roots = root_store(roots)?;
+    let denied = Arc::default();
     let verifier = PeerIdentity { roots, trust_domain, expected, denied, provider: provider.clone() };
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(VERSIONS)
@@ -361,7 +362,8 @@ impl ServerCertVerifier for PeerIdentity {
         verify_server_cert_signed_by_trust_anchor(&leaf, &self.roots, intermediates, now, algorithms)?;
         let verified = Identity::from_leaf(end_entity, &self.trust_domain).map_err(refused)?;
         if verified.identity != self.expected {
-            let (found, expected) = (verified.identity.path(), self.expected.path());
+            let found = verified.identity.path();
+            let expected = self.expected.path();
             return Err(refused(OtherPeer { found, expected }));
         }
         self.denied.check(&verified).map_err(refused)?;

@@ -28,7 +28,8 @@ fn connect(client: Arc<ClientConfig>, server: Arc<ServerConfig>, name: &str) -> 
     let mut client = ClientConnection::new(client, name.to_owned().try_into().unwrap()).unwrap();
     let mut server = ServerConnection::new(server).unwrap();
     client.writer().write_all(b"token").unwrap();
-    let (mut client_end, mut server_end) = (Ok(()), Ok(()));
+    let mut client_end = Ok(());
+    let mut server_end = Ok(());
     let mut received = Vec::new();
     // Flights until neither side has anything left to send: no handshake has more than a handful.
     loop {
@@ -118,7 +119,8 @@ fn client_without_a_certificate_connects_anonymously() {
 
 #[test]
 fn client_from_another_ca_is_rejected_before_any_data() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     // It trusts our hub, but its own certificate comes from elsewhere.
     let outcome = connect(client(Some(&other.bundle(&cluster("a"))), &site), server(&site.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.server), &CertificateError::UnknownIssuer);
@@ -148,7 +150,8 @@ fn expired_hub_is_rejected_before_any_data() {
 
 #[test]
 fn hub_with_wrong_ca_or_name_is_rejected_before_any_data() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     let outcome = connect(client(None, &site), server(&other.bundle(&hub(1))), HUB_NAME);
     assert_eq!(refused(&outcome.client), &CertificateError::UnknownIssuer);
     assert_eq!(outcome.received, b"");
@@ -183,7 +186,8 @@ fn matching_pin_connects_and_yields_the_ca() {
 // Promise: security/join-token
 #[test]
 fn client_with_a_wrong_pin_sends_nothing() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     let pin = other.authority.spki_pin();
     let outcome = connect(newcomer(pin), server(&site.bundle(&hub(1))), HUB_NAME);
     let CertificateError::Other(OtherError(reason)) = refused(&outcome.client) else {
@@ -195,7 +199,8 @@ fn client_with_a_wrong_pin_sends_nothing() {
 
 #[test]
 fn pinned_ca_next_to_a_foreign_leaf_is_rejected() {
-    let (site, attacker) = (Site::new(), Site::new());
+    let site = Site::new();
+    let attacker = Site::new();
     let own = attacker.bundle(&hub(1));
     // The authority's certificate is public: the attacker sends it along, after a leaf that it did not sign.
     let chain = vec![own.chain()[0].clone(), site.authority.certificate().clone()];
@@ -231,7 +236,8 @@ fn pinned_client_rejects_an_expired_ca() {
 #[test]
 fn tls_sessions_are_not_resumed() {
     let site = Site::new();
-    let (client, server) = (client(Some(&site.bundle(&cluster("a"))), &site), server(&site.bundle(&hub(1))));
+    let client = client(Some(&site.bundle(&cluster("a"))), &site);
+    let server = server(&site.bundle(&hub(1)));
     for _ in 0..2 {
         let outcome = connect(client.clone(), server.clone(), HUB_NAME);
         assert_eq!((outcome.resumed, identity(&outcome.seen_by_server)), (false, cluster("a")));
@@ -261,8 +267,10 @@ fn replaced_credentials_are_presented_at_the_next_connection() {
 
 #[test]
 fn an_authority_is_rotated_without_a_failed_handshake() {
-    let (old, new) = (Site::new(), Site::new());
-    let (old_root, new_root) = (old.authority.cert_pem(), new.authority.cert_pem());
+    let old = Site::new();
+    let new = Site::new();
+    let old_root = old.authority.cert_pem();
+    let new_root = new.authority.cert_pem();
     let both = format!("{old_root}{new_root}");
     let bundle = |site: &Site, identity: &Identity, roots: &str| {
         let key = crate::KeyPair::generate().unwrap();
@@ -287,7 +295,9 @@ fn an_authority_is_rotated_without_a_failed_handshake() {
 
 #[test]
 fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
-    let (old, new, stranger) = (Site::new(), Site::new(), Site::new());
+    let old = Site::new();
+    let new = Site::new();
+    let stranger = Site::new();
     let key = crate::KeyPair::generate().unwrap();
     let word = old.authority.cross_sign(&new.authority, old.now).unwrap();
     let all = format!("{}{word}{}", new.authority.cert_pem(), old.authority.cert_pem());
@@ -310,7 +320,8 @@ fn client_trusting_the_old_ca_accepts_the_cross_signed_one() {
 // Promise: security/peer-identity
 #[test]
 fn agent_accepts_only_the_expected_peer_identity() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     let denied = Arc::new(DenyList::default());
     let call = |expected: &Identity, answers: Bundle| {
         let ours = site.bundle(&cluster("b"));

@@ -42,7 +42,8 @@ fn listed(data_dir: &Path) -> Vec<PathBuf> {
 }
 
 fn add_to_list(data_dir: &Path, file: &Path) -> Result<()> {
-    let (mut all, file) = (listed(data_dir), file.canonicalize()?);
+    let mut all = listed(data_dir);
+    let file = file.canonicalize()?;
     check_owner(data_dir, &file)?;
     all.retain(|known| *known != file);
     all.push(file);
@@ -51,7 +52,8 @@ fn add_to_list(data_dir: &Path, file: &Path) -> Result<()> {
 }
 
 fn check_owner(data_dir: &Path, file: &Path) -> Result<()> {
-    let (file, directory) = (file.symlink_metadata()?, data_dir.metadata()?);
+    let file = file.symlink_metadata()?;
+    let directory = data_dir.metadata()?;
     ensure!(
         file.is_file() && file.uid() == directory.uid(),
         "it is not a file of the user who owns {}",

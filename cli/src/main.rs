@@ -143,7 +143,8 @@ fn main() -> ExitCode {
             if command.is_server() {
                 signals::survive_hangup()?;
             }
-            let (started, name) = (jiff::Timestamp::now(), matches.subcommand_name().unwrap_or_default());
+            let started = jiff::Timestamp::now();
+            let name = matches.subcommand_name().unwrap_or_default();
             let service = if is_service { format!("fluvial-{name}") } else { "fluvial".to_owned() };
             if let Err(why) = traces::start(&service) {
                 eprintln!("warning: no traces are sent: {why}");
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn every_command_has_examples_that_parse() {
-        let (root, mut parser) = (command(), command());
+        let root = command();
+        let mut parser = command();
         let mut open = vec![(Vec::new(), &root)];
         while let Some((path, next)) = open.pop() {
             let text = next.get_after_help().map(ToString::to_string).unwrap_or_default().replace("\\\n", "");

@@ -174,7 +174,8 @@ fn delete_removes_objects_and_watch_reports_changes() {
             .spawn()
             .unwrap()
     };
-    let (lines, objects) = (watch("table"), watch("json"));
+    let lines = watch("table");
+    let objects = watch("json");
     // Both watches must see the second dataset, whether they started before or after this.
     bed.run(&["delete", "dataset", "d", "--wait"]).unwrap();
     bed.apply(&DATASET.replace("name: d", "name: e")).unwrap();

@@ -106,7 +106,8 @@ fn three_hubs_lose_nothing_acknowledged_when_one_is_killed_under_writes() {
         all.extend_from_slice(arguments);
         kubectl(&kubeconfig, &all)
     };
-    let (mut acknowledged, mut refused) = (Vec::new(), Vec::new());
+    let mut acknowledged = Vec::new();
+    let mut refused = Vec::new();
     let mut first = Some(first);
     for n in 0..24 {
         if n == 8 {

@@ -157,7 +157,8 @@ async fn count(
 
 /// Records the changed paths in the status of one dataset.
 async fn record_change(objects: &Objects, mut dataset: Stored<Dataset>, paths: &[String]) -> Result<(), ObjectError> {
-    let (namespace, name) = (dataset.object.metadata.namespace.clone(), dataset.object.metadata.name.clone());
+    let namespace = dataset.object.metadata.namespace.clone();
+    let name = dataset.object.metadata.name.clone();
     for _ in 0..MAX_ATTEMPTS {
         // A dataset without a status will be scanned anyway.
         let Some(status) = &mut dataset.object.status else { return Ok(()) };

@@ -74,7 +74,8 @@ impl Sources {
 
     fn assignments(&self, scrape: &mut Scrape) {
         let entries = self.ledger.with_prefix("");
-        let (mut all, mut failing) = (BTreeMap::<&str, u64>::new(), BTreeMap::<&str, u64>::new());
+        let mut all = BTreeMap::<&str, u64>::new();
+        let mut failing = BTreeMap::<&str, u64>::new();
         for entry in entries.iter().filter(|entry| !entry.assignment.unassigned) {
             // Every id begins with the kind of its work.
             let kind = entry.assignment.id.split('/').next().unwrap_or_default();
@@ -90,7 +91,8 @@ impl Sources {
     async fn cache(&self, scrape: &mut Scrape) {
         // An error is ignored here, because the agent's periodic report about itself logs it.
         let nodes = self.engine.usage().await.unwrap_or_default();
-        let (mut used, mut capacity) = (BTreeMap::<&str, u128>::new(), BTreeMap::<&str, u128>::new());
+        let mut used = BTreeMap::<&str, u128>::new();
+        let mut capacity = BTreeMap::<&str, u128>::new();
         for tier in nodes.iter().flat_map(|node| &node.media) {
             *used.entry(&tier.medium).or_default() += u128::from(tier.cached_bytes);
             *capacity.entry(&tier.medium).or_default() += u128::from(tier.capacity_bytes);

@@ -100,17 +100,20 @@ async fn open_parts(
     engines: Engines,
     senders: &UplinkSenders,
 ) -> Result<(Parts, MachineSockets), StartError> {
-    let (to_open, nodes) = (config.clone(), senders.sharing.subscribe());
+    let to_open = config.clone();
+    let nodes = senders.sharing.subscribe();
     let opened =
         fluvial_runtime::spawn_blocking(move || disk::open(to_open, nodes)).await.map_err(|_| StartError::Ending)??;
 
     let uplink_state = senders.state.subscribe();
     let is_refused = move || matches!(*uplink_state.borrow(), UplinkState::Revoked { .. });
-    let (link, cancel) = (HubLink::new(senders.channel.subscribe(), is_refused), CancellationToken::new());
+    let link = HubLink::new(senders.channel.subscribe(), is_refused);
+    let cancel = CancellationToken::new();
     let (machine, sockets) = MachineParts::open(&config, &opened, engines, link.clone(), &cancel)?;
     let kubernetes = match &config.kubernetes {
         Some(platform) => {
-            let (ledger, workers) = (opened.ledger.clone(), opened.workers.clone());
+            let ledger = opened.ledger.clone();
+            let workers = opened.workers.clone();
             let connected =
                 Kubernetes::new(platform, &opened.agent.cluster, &config.data_dir, ledger, link, workers).await;
             Some(connected.map_err(StartError::Kubernetes)?)
@@ -129,7 +132,8 @@ async fn serve(
     port: Option<Port>,
     read_server: Option<reads::Server>,
 ) -> Result<RunningAgent, StartError> {
-    let (state, cancel) = (senders.state.subscribe(), parts.cancel.clone());
+    let state = senders.state.subscribe();
+    let cancel = parts.cancel.clone();
     let profile = parts.profile(port.as_ref());
     let reported = watch::Sender::new(profile.describe().await);
     let server = match port {
@@ -188,9 +192,11 @@ async fn serve(
 /// Starts the tasks that serve mounts, collect garbage, count usage and serve the kubelet.
 fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineSockets) {
     let MachineParts { stores, mounts, volumes, .. } = &parts.machine;
-    let (nodes, cancel) = (&parts.peers.nodes, &parts.cancel);
+    let nodes = &parts.peers.nodes;
+    let cancel = &parts.cancel;
     let is_assigned = {
-        let (ledger, volumes) = (stores.ledger.clone(), volumes.clone());
+        let ledger = stores.ledger.clone();
+        let volumes = volumes.clone();
         move |mount: &str| ledger.has_mount(mount) || volumes.has_mount(mount)
     };
     tasks.spawn(mounts.clone().run(sockets.mounts, is_assigned, cancel.clone()).boxed());
@@ -207,7 +213,9 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
         tasks.spawn(cancel.clone().run_until_cancelled_owned(holds).map(drop).boxed());
         let failed_reads = nodes.clone().follow_failed_reads(volumes.failed_reads());
         tasks.spawn(cancel.clone().run_until_cancelled_owned(failed_reads).map(drop).boxed());
-        let (nodes, written, cancel) = (nodes.clone(), volumes.written(), cancel.clone());
+        let nodes = nodes.clone();
+        let written = volumes.written();
+        let cancel = cancel.clone();
         tasks.spawn(async move { cancel.run_until_cancelled(nodes.follow(written)).await.unwrap_or_default() }.boxed());
     }
 }
@@ -215,12 +223,14 @@ fn spawn_machine_tasks(tasks: &mut JoinSet<()>, parts: &Parts, sockets: MachineS
 /// Starts the reconciler. At shutdown, the cache and the backups of journals stop only after it, so that the last
 /// backups include the last passes.
 fn spawn_reconciler(tasks: &mut JoinSet<()>, parts: &Parts, runner: Runner) {
-    let (cancel, reconciled) = (parts.cancel.clone(), CancellationToken::new());
+    let cancel = parts.cancel.clone();
+    let reconciled = CancellationToken::new();
     if let Some(backups) = parts.journal_backups.clone() {
         let reconciled = reconciled.clone();
         tasks.spawn(async move { backups.run(reconciled).await }.boxed());
     }
-    let (ledger, engine) = (parts.opened.ledger.clone(), parts.machine.engine.clone());
+    let ledger = parts.opened.ledger.clone();
+    let engine = parts.machine.engine.clone();
     let resume = parts.config.resume.clone();
     tasks.spawn(
         async move {

@@ -423,7 +423,10 @@ async fn a_full_sync_leaves_assignments_that_could_not_be_sent() {
     bed.hub.crash().await;
     let id = bed.scan(1).id();
     let (_, held_back) = bed.hub.memory().desired.remove(&id).unwrap();
-    bed.hub.with(|memory| (memory.epoch, memory.kept) = (2, vec![id.clone()]));
+    bed.hub.with(|memory| {
+        memory.epoch = 2;
+        memory.kept = vec![id.clone()];
+    });
     let other = bed.hub.assign(Work::Migrate(bed.migrate()));
     bed.hub.revive().await;
     bed.hub.report(&other, "a report after the sync", |_| true).await;
@@ -497,7 +500,8 @@ async fn revoked_identity_is_distinguished_from_conflict() {
 async fn rejoin_keeps_identity_and_rejects_another_cluster() {
     let bed = Bed::new().await;
     let read = |name: &str| fs::read_to_string(bed.data().join(name)).unwrap();
-    let (key, agent) = (read("key.pem"), read("agent.json"));
+    let key = read("key.pem");
+    let agent = read("agent.json");
     bed.hub.join(&bed.data()).await;
     assert_eq!((read("key.pem"), read("agent.json")), (key, agent));
     let other = JoinConfig {
@@ -514,7 +518,8 @@ async fn rejoin_keeps_identity_and_rejects_another_cluster() {
 // Promise: security/join-token
 #[tokio::test(flavor = "multi_thread")]
 async fn token_goes_only_to_pinned_hub_and_key_is_reused() {
-    let (right, wrong) = (Hub::start().await, Hub::start().await);
+    let right = Hub::start().await;
+    let wrong = Hub::start().await;
     let dir = tempfile::tempdir().unwrap();
     let config = |hub: &Hub| JoinConfig {
         hub: hub.address.to_string(),
@@ -559,14 +564,17 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
         let id = bed.hub.assign(work.clone());
         bed.hub.report(&id, "a full cache", ready).await;
     }
-    let (known, unknown) = (held[0].id(), held[1].id());
+    let known = held[0].id();
+    let unknown = held[1].id();
 
     // The hub is restored from an older backup: one dataset has an earlier version, and the other is missing.
     let earlier = cache("known", &"0".repeat(64));
     bed.hub.crash().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     bed.hub.with(|memory| {
-        (memory.epoch, memory.recovering, memory.revision) = (5, true, 1000);
+        memory.epoch = 5;
+        memory.recovering = true;
+        memory.revision = 1000;
         memory.desired = BTreeMap::from([(known.clone(), (1000, Some((1000, earlier.clone()))))]);
         memory.reports.clear();
         memory.acks.clear();
@@ -595,7 +603,10 @@ async fn recovering_hub_removes_nothing_and_old_epoch_is_ignored() {
     bed.hub.crash().await;
     state(&mut states, |state| *state == UplinkState::Connecting).await;
     let hellos = bed.hub.memory().hellos.len();
-    bed.hub.with(|memory| (memory.epoch, memory.recovering) = (1, false));
+    bed.hub.with(|memory| {
+        memory.epoch = 1;
+        memory.recovering = false;
+    });
     bed.hub.revive().await;
     let hello = bed.hub.until("two tries", |memory| memory.hellos.get(hellos + 1).cloned()).await.1;
     assert_eq!((hello.epoch, hello.newest_epoch), (1, 5), "the position must not advance while the hub is recovering");
@@ -632,7 +643,8 @@ async fn work_that_needs_a_feature_survives_a_restart_but_no_downgrade() {
     use fluvial_member_agent::state::ledger::{Assignment, Ledger, Position, Secrets};
     let bed = Bed::new().await;
     let plain = bed.scan(1);
-    let (id, mut filtered) = (plain.id(), plain.clone());
+    let id = plain.id();
+    let mut filtered = plain.clone();
     let Work::Scan(scan) = &mut filtered else { unreachable!() };
     scan.sources[0].filter.follow_links = true;
     let ledger = || Ledger::open(&bed.data()).unwrap();

@@ -55,12 +55,15 @@ struct Bed {
 impl Bed {
     /// `serves` gets the folder and the name of each call before it is served, and says whether the agent has that call.
     async fn run(serves: fn(&Path, &str) -> bool, check: impl AsyncFnOnce(Self)) {
-        let (disk, authority) =
-            (tempfile::tempdir().unwrap(), Authority::generate(domain(), Timestamp::now()).unwrap());
-        let (mut source, target) = (Agent::new(&authority, "source"), Agent::new(&authority, "target"));
-        let (folder, calls) = (disk.path().to_owned(), Arc::new(Mutex::new(Vec::new())));
+        let disk = tempfile::tempdir().unwrap();
+        let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
+        let mut source = Agent::new(&authority, "source");
+        let target = Agent::new(&authority, "target");
+        let folder = disk.path().to_owned();
+        let calls = Arc::new(Mutex::new(Vec::new()));
         let pause = Arc::new(RwLock::new(()));
-        let (seen, paused) = (calls.clone(), pause.clone());
+        let seen = calls.clone();
+        let paused = pause.clone();
         source.handler.services = source.handler.services.layer(from_fn(move |request: Request, next: Next| {
             let call = request.uri().path().rsplit('/').next().unwrap().to_owned();
             let is_served = serves(&folder, &call);
@@ -114,9 +117,11 @@ async fn small_files_share_calls_and_a_bad_one_fails_alone() {
             // The first read connects, and finds out that batches are served.
             assert_eq!(bed.relay.read(&path(0), None, 0, 9).await.unwrap(), "0");
             // The server answers only when all reads are queued, so their batches do not depend on the machine's speed.
-            let (paused, not_begun) = (bed.pause.write().await, TaskTracker::new());
+            let paused = bed.pause.write().await;
+            let not_begun = TaskTracker::new();
             let read = |number| {
-                let (relay, tag) = (bed.relay.clone(), (number == 101).then(|| Tag("stale".into())));
+                let relay = bed.relay.clone();
+                let tag = (number == 101).then(|| Tag("stale".into()));
                 let token = not_begun.token();
                 tokio::spawn(async move {
                     drop(token);

@@ -153,8 +153,8 @@ async fn read(cache: &NodeCache, request: &fluvial_engine::CacheRequest) -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_are_served_only_to_nodes_of_the_same_cluster() {
     let now = Timestamp::now();
-    let (authority, strange) =
-        (Authority::generate(domain(), now).unwrap(), Authority::generate(domain(), now).unwrap());
+    let authority = Authority::generate(domain(), now).unwrap();
+    let strange = Authority::generate(domain(), now).unwrap();
     let owner = machine(&authority, &node("a", "owner"));
     let cache = owner.cache(None);
     owner.prepare(&cache, true).await;

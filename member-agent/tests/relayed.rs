@@ -71,7 +71,9 @@ impl Source for Bucket {
     }
 
     async fn stat(&self, at: &RelativePath) -> Result<Found, TransferError> {
-        let (op, backend, path) = ("stat", String::new(), at.to_string());
+        let op = "stat";
+        let backend = String::new();
+        let path = at.to_string();
         let size = match path.parse() {
             Ok(size) => size,
             _ if path != "cold" => return Err(TransferError::Denied { op, backend, path, cause: String::new() }),
@@ -97,7 +99,8 @@ impl Source for Bucket {
 /// Runs `check` with a relay to an agent that serves a [`Bucket`], or that has other `routes`.
 async fn relayed(routes: Option<Routes>, check: impl AsyncFnOnce(RelayBackend)) {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
-    let (mut source, target) = (Agent::new(&authority, "source"), Agent::new(&authority, "target"));
+    let mut source = Agent::new(&authority, "source");
+    let target = Agent::new(&authority, "target");
     if let Some(routes) = routes {
         source.handler.services = routes.prepare().into_axum_router();
     }

@@ -93,7 +93,8 @@ impl Agent {
 
     /// Dials `cluster`'s agent until the returned value is dropped.
     fn dialling(&self, cluster: &str, address: &str, operation: &str) -> AbortOnDropHandle<()> {
-        let (dialler, handler) = (self.dialler.clone(), self.handler.clone());
+        let dialler = self.dialler.clone();
+        let handler = self.handler.clone();
         let [cluster, address, operation] = [cluster, address, operation].map(str::to_owned);
         let dialling = async move { keep_dialling(&dialler, &handler, &cluster, &address, &operation).await };
         AbortOnDropHandle::new(tokio::spawn(dialling))
@@ -144,7 +145,8 @@ async fn cut(connections: &Arc<Connections>) -> TransferError {
 #[tokio::test(flavor = "multi_thread")]
 async fn unreachable_source_is_read_over_reverse_connection() {
     let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
-    let (a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
+    let a = Agent::new(&authority, "a");
+    let b = Agent::new(&authority, "b");
     let (server, address) = b.listen().await;
     let _served = a.serve(OPERATION, "b");
     let _for_another = a.serve("op-2", "c");
@@ -190,7 +192,8 @@ async fn reverse_connections_from_impostors_are_rejected() {
 async fn revocation_at_either_end_closes_the_connection() {
     for revoking in ["a", "b"] {
         let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
-        let (a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
+        let a = Agent::new(&authority, "a");
+        let b = Agent::new(&authority, "b");
         let (_server, address) = b.listen().await;
         let _served = a.serve(OPERATION, "b");
         let connections = b.connections("a");
@@ -213,7 +216,8 @@ async fn revocation_at_either_end_closes_the_connection() {
 async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
     for is_reversed in [false, true] {
         let authority = Authority::generate(domain(), Timestamp::now()).unwrap();
-        let (mut a, b) = (Agent::new(&authority, "a"), Agent::new(&authority, "b"));
+        let mut a = Agent::new(&authority, "a");
+        let b = Agent::new(&authority, "b");
         let calls = Arc::new(Mutex::new(HashMap::<usize, u32>::new()));
         let counted = calls.clone();
         a.handler.services = a.handler.services.layer(from_fn(move |request: Request, next: Next| {
@@ -229,7 +233,8 @@ async fn the_ranges_of_one_read_use_all_connections_whichever_side_dials() {
         let _dialling = is_reversed.then(|| a.dialling("b", &address, OPERATION));
         let address = if is_reversed { "" } else { &address };
         let connections = b.handler.awaited.connections(&b.dialler, &direct("a", address), OPERATION).unwrap();
-        let (backend, started) = (RelayBackend::new(connections, "the source".to_owned(), 0), Instant::now());
+        let backend = RelayBackend::new(connections, "the source".to_owned(), 0);
+        let started = Instant::now();
         // A connection's first call is an empty batch.
         while calls.lock().unwrap().values().filter(|calls| **calls > 1).count() < CONNECTIONS {
             assert!(started.elapsed() < DEADLINE, "{calls:?}");

@@ -11,7 +11,8 @@ const WITH_CLIENT: [&str; 7] =
 /// Generates a call of `service!` for each service.
 pub fn services(descriptors: &FileDescriptorSet) -> String {
     let call = |(module, service): (&str, &ServiceDescriptorProto)| {
-        let (name, snake_case) = (service.name(), service.name().to_snake_case());
+        let name = service.name();
+        let snake_case = service.name().to_snake_case();
         let streams = service.method.iter().filter(|method| method.server_streaming());
         let streams: String = streams
             .map(|method| format!("{}Stream = {};", method.name(), message(module, method.output_type())))

@@ -58,7 +58,8 @@ pub async fn request(
 ) -> Result<JoinResponse, JoinFailure> {
     let mut client = JoinServiceClient::new(channel);
     let deadline = tokio::time::Instant::now() + TIMEOUT;
-    let (mut delays, mut previous) = (retry_delays.iter(), None);
+    let mut delays = retry_delays.iter();
+    let mut previous = None;
     loop {
         let failure = match tokio::time::timeout_at(deadline, Box::pin(client.join(request.clone()))).await {
             Ok(Ok(response)) => return Ok(response.into_inner()),

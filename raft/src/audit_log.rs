@@ -111,7 +111,8 @@ fn prune(db: &Connection, newest: u64, now: Timestamp) -> rusqlite::Result<Optio
             db.prepare_cached("SELECT sequence, time, hash FROM fv_row_audit ORDER BY sequence LIMIT ?1")?;
         let mut rows = oldest.query([signed(PRUNE_INTERVAL * 2)])?;
         while let Some(row) = rows.next()? {
-            let (sequence, time): (i64, String) = (row.get(0)?, row.get(1)?);
+            let sequence: i64 = row.get(0)?;
+            let time: String = row.get(1)?;
             let sequence = unsigned(sequence);
             let is_old = time.parse::<Timestamp>().is_ok_and(|time| time < oldest_kept);
             // Always keep the newest record, from which the chain continues.

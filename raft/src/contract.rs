@@ -235,7 +235,8 @@ async fn a_watch_is_ordered_complete_and_resumable(store: &dyn Store) {
     let mut early = store.watch("watch/", start).await.unwrap();
     let mut expected = Vec::new();
     for number in 0..5 {
-        let (a, b) = (format!("watch/a{number}"), format!("watch/b{number}"));
+        let a = format!("watch/a{number}");
+        let b = format!("watch/b{number}");
         let revision = commit(
             store,
             Txn {

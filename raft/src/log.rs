@@ -547,7 +547,8 @@ impl Writer {
         }
         write_value(&txn, EXTENT, &extent.encode())?;
         txn.commit()?;
-        (self.committed, self.extent) = (committed, extent);
+        self.committed = committed;
+        self.extent = extent;
         Ok(())
     }
 }

@@ -498,7 +498,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if entries.is_empty() {
                 return Ok(());
             }
-            let (catalog, shared) = (Arc::clone(&self.catalog), Arc::clone(&self.shared));
+            let catalog = Arc::clone(&self.catalog);
+            let shared = Arc::clone(&self.shared);
             let results = blocking(move || {
                 let mut catalog = lock(&catalog);
                 if catalog.closed {
@@ -556,8 +557,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
-        let (catalog, shared, snapshots) =
-            (Arc::clone(&self.catalog), Arc::clone(&self.shared), Arc::clone(&self.snapshots));
+        let catalog = Arc::clone(&self.catalog);
+        let shared = Arc::clone(&self.shared);
+        let snapshots = Arc::clone(&self.snapshots);
         let meta = meta.clone();
         blocking(move || {
             Self::install(&mut lock(&catalog), &shared, &snapshots, &meta, snapshot).inspect_err(|error| {

@@ -178,7 +178,8 @@ async fn add(inner: &Inner, id: u64, address: String) -> Result<(), MembershipEr
 /// wait ends at `replication_lag_threshold`, which can be gigabytes behind.
 async fn until_caught_up(inner: &Inner, id: u64) -> Result<(), MembershipError> {
     loop {
-        let (started, last) = (Instant::now(), inner.raft.metrics().borrow_watched().last_log_index);
+        let started = Instant::now();
+        let last = inner.raft.metrics().borrow_watched().last_log_index;
         let has_last = |metrics: &RaftMetrics<TypeConfig>| {
             let matched = |all: &BTreeMap<u64, Option<LogId>>| Some(all.get(&id)?.as_ref()?.index);
             metrics.replication.as_ref().is_none_or(|all| matched(all) >= last)

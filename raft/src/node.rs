@@ -141,8 +141,11 @@ impl RaftStore {
     pub fn open(config: Config, connector: Arc<dyn PeerConnector>) -> BoxFuture<'static, Result<Self, OpenError>> {
         async move {
             let raft_config = Arc::new(raft_config(&config)?);
-            let (dir, projection) = (config.data_dir.clone(), config.projection);
-            let (id, cluster, after) = (config.node_id, config.cluster_id.clone(), config.snapshot_after);
+            let dir = config.data_dir.clone();
+            let projection = config.projection;
+            let id = config.node_id;
+            let cluster = config.cluster_id.clone();
+            let after = config.snapshot_after;
             let health = Arc::new(Health::default());
             // Opening checks the files on disk, which takes too long for an async thread.
             let opened = blocking(move || open_files(&dir, projection, id, &cluster, after, health)).await;

@@ -135,7 +135,8 @@ fn closed() -> StoreError {
 
 /// The current leader's id; waits until there is one.
 pub async fn leader(inner: &Inner, deadline: Instant) -> Result<u64, StoreError> {
-    let (mut leadership, mut failures) = (inner.leadership.subscribe(), inner.shared.health.failures());
+    let mut leadership = inner.leadership.subscribe();
+    let mut failures = inner.shared.health.failures();
     let known = leadership.wait_for(|leadership| leadership.leader.is_some());
     let known = async {
         tokio::select! {

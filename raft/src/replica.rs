@@ -156,7 +156,8 @@ impl Replica {
 
     /// Starts a full resync into a new catalog file.
     pub async fn fill(&self) -> Result<Filling, StoreError> {
-        let (dir, projection) = (Arc::clone(&self.dir), self.projection);
+        let dir = Arc::clone(&self.dir);
+        let projection = self.projection;
         blocking(move || {
             let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&dir).map_err(StoreError::storage)?;
             let file = file.into_temp_path();
@@ -172,7 +173,8 @@ impl Replica {
     /// # Errors
     /// On an I/O or database error; the catalog is then unchanged.
     pub async fn install(&self, filling: Filling, source: &str, revision: Revision) -> Result<(), StoreError> {
-        let (replica, source) = (self.clone(), source.to_owned());
+        let replica = self.clone();
+        let source = source.to_owned();
         blocking(move || {
             let mut open = replica.lock();
             let open = open.as_mut().ok_or_else(closed)?;
@@ -338,7 +340,8 @@ impl Open {
         }
         write_state(&txn, &state)?;
         txn.commit()?;
-        (at.revision, at.compacted) = (state.revision, state.compacted);
+        at.revision = state.revision;
+        at.compacted = state.compacted;
         self.catalog.after_commit();
         Ok(events)
     }
@@ -473,7 +476,8 @@ mod tests {
     use super::*;
 
     fn put(key: &str, value: &str, created: u64, revision: u64) -> Change {
-        let (create_revision, mod_revision) = (Revision(created), Revision(revision));
+        let create_revision = Revision(created);
+        let mod_revision = Revision(revision);
         let value = KeyValue { key: key.into(), value: value.into(), create_revision, mod_revision };
         Change { revision: mod_revision, key: key.into(), value: Some(value) }
     }

@@ -198,7 +198,8 @@ fn execute(db: &Connection, sql: &str, key: &str, row: &Row) -> rusqlite::Result
 /// Deletes a projected row by matching its values, so that the tables need no index on the object key. Returns whether
 /// the row existed.
 fn delete_row(db: &Connection, tables: &[Table], key: &str, row: &Row) -> rusqlite::Result<bool> {
-    let (name, rows) = (row.table, row_table(row.table));
+    let name = row.table;
+    let rows = row_table(row.table);
     let mut sql = format!(
         "DELETE FROM {rows} WHERE rowid = (SELECT rowid FROM {rows} INDEXED BY fv_row_{name}_0 WHERE fv_key = ?"
     );
@@ -272,7 +273,8 @@ mod tests {
     #[test]
     fn rows_are_computed_again_for_a_new_version_and_not_for_other_words_or_indexes() {
         let folder = tempfile::tempdir().unwrap();
-        let (path, key) = (folder.path().join("catalog.db"), "/registry/data.fluid.io/datasets/n/d");
+        let path = folder.path().join("catalog.db");
+        let key = "/registry/data.fluid.io/datasets/n/d";
         let db = open(&path, PROJECTION).unwrap();
         db.execute("INSERT INTO fv_objects VALUES (?1, ?2, 1, 1)", [key.as_bytes(), b"{}"]).unwrap();
         replace_rows(&db, PROJECTION, key, None, Some(b"{}")).unwrap();

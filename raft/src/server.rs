@@ -128,7 +128,8 @@ impl PeerServer {
             return Err(Status::resource_exhausted("this node's disk has no room for the snapshot"));
         }
         let mut file = self.inner.snapshots.incoming().map_err(disk)?;
-        let (mut bytes, mut crc32c) = (0_u64, 0);
+        let mut bytes = 0_u64;
+        let mut crc32c = 0;
         while let Some(part) = next_part(&mut parts).await? {
             let Part::Chunk(chunk) = part else {
                 return Err(Status::invalid_argument("a snapshot must have only one header"));

@@ -51,7 +51,8 @@ pub fn copy_checked(from: &SnapshotFile, to: &mut File) -> io::Result<()> {
 /// Reads all bytes, copying them to `to` if given, and returns their count and checksum.
 pub fn copy(from: &mut impl io::Read, mut to: Option<&mut File>) -> io::Result<Checksum> {
     let mut buffer = vec![0; CHUNK];
-    let (mut bytes, mut crc32c) = (0, 0);
+    let mut bytes = 0;
+    let mut crc32c = 0;
     loop {
         let read = from.read(&mut buffer)?;
         if read == 0 {
@@ -130,7 +131,8 @@ impl Snapshots {
         }
         kept.sort_by_key(|(found, _)| found.entries);
         // Take the newest snapshot that is intact, or that need not be read yet, and delete all older ones.
-        let (mut current, mut damaged) = (None, Vec::new());
+        let mut current = None;
+        let mut damaged = Vec::new();
         for (found, path) in kept.into_iter().rev() {
             if current.is_some() {
                 std::fs::remove_file(path)?;

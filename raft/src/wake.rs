@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn watchers_of_one_prefix_unregister_independently() {
         let watchers = Watchers::default();
-        let (one, other) = (watchers.enter("/a/", Revision(0)), watchers.enter("/a/", Revision(0)));
+        let one = watchers.enter("/a/", Revision(0));
+        let other = watchers.enter("/a/", Revision(0));
         watchers.leave(&one);
         assert_eq!(watchers.mark(&[event("/a/x", 1)]).len(), 1);
         assert_eq!((one.marks().due, other.marks().due), (Revision(0), Revision(1)));

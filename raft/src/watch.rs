@@ -291,7 +291,8 @@ impl WatchSource for LocalWatch {
                     Some(recent) => recent,
                     None if known_bug!(WatchDropsOnLag) => (Vec::new(), newest),
                     None => {
-                        let (at, prefix) = (self.at, self.prefix.clone());
+                        let at = self.at;
+                        let prefix = self.prefix.clone();
                         self.shared.read_blocking(move |db| query::events(db, &prefix, at)).await?
                     }
                 };
@@ -365,7 +366,8 @@ mod tests {
                     let subscription = shared.subscribe("/a/");
                     std::thread::yield_now();
                     // The order in which `LocalWatch::next` reads them.
-                    let (newest, due) = (shared.revision(), subscription.marks().due);
+                    let newest = shared.revision();
+                    let due = subscription.marks().due;
                     assert!(due >= newest, "marked up to {due}, but {newest} is published");
                     shared.watchers.leave(&subscription);
                 }

@@ -44,7 +44,9 @@ async fn a_stopped_leader_loses_no_acknowledged_write() {
     let mut writers = Vec::new();
     for node in nodes.iter().filter(|node| node.id != leader) {
         for writer in 0..4 {
-            let (store, done, id) = (node.store.clone(), Arc::clone(&done), node.id);
+            let store = node.store.clone();
+            let done = Arc::clone(&done);
+            let id = node.id;
             writers.push(tokio::spawn(async move {
                 let mut acknowledged = Vec::new();
                 for number in 0_u32.. {
@@ -126,7 +128,8 @@ async fn a_new_node_gets_a_snapshot_while_writes_go_on() {
     within("the log to be purged", || async { store.metrics().purged_index.filter(|purged| *purged > 100) }).await;
     let done = Arc::new(AtomicBool::new(false));
     let writer = {
-        let (store, done) = (store.clone(), Arc::clone(&done));
+        let store = store.clone();
+        let done = Arc::clone(&done);
         tokio::spawn(async move {
             let mut number = 0;
             while !done.load(Ordering::Relaxed) {
@@ -199,7 +202,8 @@ async fn writes_continue_while_a_new_node_has_not_caught_up() {
     let dir = tempfile::tempdir().unwrap();
     let first = cluster(1, dir.path(), steady).await.remove(0);
     let absent = Node::new(2, dir.path(), steady).await.stop().await;
-    let (store, address) = (first.store.clone(), absent.address.clone());
+    let store = first.store.clone();
+    let address = absent.address.clone();
     let adding = tokio::spawn(async move { store.add_member(2, &address).await });
     within("the learner", || async { (first.store.members().len() == 2).then_some(()) }).await;
     for number in 0..20 {
@@ -290,9 +294,12 @@ async fn a_leader_hands_over_and_no_write_is_refused_meanwhile() {
     let writers: Vec<_> = nodes
         .iter()
         .map(|node| {
-            let (store, done, id) = (node.store.clone(), Arc::clone(&done), node.id);
+            let store = node.store.clone();
+            let done = Arc::clone(&done);
+            let id = node.id;
             tokio::spawn(async move {
-                let (mut written, mut unknown) = (0, 0);
+                let mut written = 0;
+                let mut unknown = 0;
                 while !done.load(Ordering::Relaxed) {
                     match commit(&store, put(format!("w/{id}/{written}"), "1")).await {
                         Ok(_) => written += 1,

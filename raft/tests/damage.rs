@@ -13,10 +13,11 @@ const KEYS: usize = 500;
 const SNAPSHOT_AFTER: u64 = 100;
 
 fn quick(config: &mut Config) {
-    (config.snapshot_after, config.keep_log) = (SNAPSHOT_AFTER, 20);
+    config.snapshot_after = SNAPSHOT_AFTER;
+    config.keep_log = 20;
     config.timings.heartbeat = Duration::from_millis(50);
-    (config.timings.election_min, config.timings.election_max) =
-        (Duration::from_millis(150), Duration::from_millis(300));
+    config.timings.election_min = Duration::from_millis(150);
+    config.timings.election_max = Duration::from_millis(300);
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -122,7 +123,8 @@ async fn corruption_is_detected_or_harmless() {
     let config = nodes.remove(0).stop().await;
     copy(&config.data_dir, &images[1]);
 
-    let (mut noticed, mut harmless) = (0, 0);
+    let mut noticed = 0;
+    let mut harmless = 0;
     let usual_cases = if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { 25 } else { 60 };
     let cases = number("FLUVIAL_CASES").unwrap_or(usual_cases);
     for case in 0..cases {
@@ -174,7 +176,8 @@ async fn an_unclosed_catalog_is_reused_and_a_damaged_one_is_rebuilt_from_the_log
         commit(&nodes[0].store, put(format!("key/{number}"), "value")).await.unwrap();
     }
     let expected = all(&nodes[0].store).await;
-    let (killed, damaged) = (dir.path().join("killed"), dir.path().join("damaged"));
+    let killed = dir.path().join("killed");
+    let damaged = dir.path().join("damaged");
     copy(&nodes[0].config.data_dir, &killed);
     let config = nodes.remove(0).stop().await;
     copy(&config.data_dir, &damaged);

@@ -13,7 +13,8 @@ const NODE: u64 = 41;
 const AT: Revision = Revision(1_800_000_000_000_000);
 
 fn seed(dir: &Path) -> Seed {
-    let (dir, cluster_id) = (dir.join(format!("node-{NODE}")), "test-cluster".to_owned());
+    let dir = dir.join(format!("node-{NODE}"));
+    let cluster_id = "test-cluster".to_owned();
     Seed { dir, node_id: NODE, cluster_id, address: String::new(), revision: AT, projection: PROJECTION }
 }
 
@@ -69,8 +70,10 @@ async fn a_seeded_node_leads_and_replicates_its_data_to_new_members() {
     assert!(other.store.members().iter().all(|member| member.role == Role::Voter));
 
     // Both are ordinary nodes from now on.
-    let (first, second) = (node.stop().await, other.stop().await);
-    let (node, other) = (Node::restart(first).await, Node::restart(second).await);
+    let first = node.stop().await;
+    let second = other.stop().await;
+    let node = Node::restart(first).await;
+    let other = Node::restart(second).await;
     assert_eq!(all(&other.store, Consistency::Linearizable).await, expected);
     assert_eq!(commit(&other.store, put("/k/00008", "new")).await.unwrap(), Revision(AT.0 + 2));
     node.stop().await;

@@ -132,7 +132,8 @@ impl Clients {
         });
         let made = runtime.block_on(make(&shared, &addresses[0]));
         let initial = made.unwrap_or_else(|error| panic!("failed to create the registers: {error:#}"));
-        let (mut tasks, mut watchers) = (JoinSet::new(), JoinSet::new());
+        let mut tasks = JoinSet::new();
+        let mut watchers = JoinSet::new();
         let from = initial.iter().map(|(_, revision)| *revision).max().unwrap_or_default();
         for client in 0..clients {
             let address = addresses[client % addresses.len()].clone();
@@ -185,7 +186,8 @@ impl Clients {
         });
         let mut outcome = Outcome { writes: 0, reads: 0, unknown: 0, notifications: 0, outages: outages(&histories) };
         for (number, history) in histories.iter().enumerate() {
-            let (name, value) = (&self.shared.registers[number], self.initial[number]);
+            let name = &self.shared.registers[number];
+            let value = self.initial[number];
             outcome.writes += history.iter().filter(|one| one.wrote().is_some()).count();
             outcome.reads += history.iter().filter(|one| matches!(one.kind, Kind::Read { .. })).count();
             outcome.unknown += history.iter().filter(|one| one.answered.is_none()).count();
@@ -326,7 +328,8 @@ async fn work(
             (Ok(Answer::NotSent), _) => {}
             (_, Kind::Read { .. }) => connection = None,
             (_, kind) => {
-                (connection, unsure[register]) = (None, true);
+                connection = None;
+                unsure[register] = true;
                 operations.push((register, operation(kind, None, None)));
             }
         }

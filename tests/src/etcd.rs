@@ -62,7 +62,8 @@ impl Etcd {
             make_certificates(folder.path());
         }
         let ports = || (0..members).map(|_| free_port()).collect::<Vec<_>>();
-        let (clients, peers) = (ports(), ports());
+        let clients = ports();
+        let peers = ports();
         let lines = peers.iter().filter_map(|port| Some(Line::start(&format!("127.0.0.1:{port}"), shape?))).collect();
         let mut etcd = Self { program: bed_bin("etcd"), members: BTreeMap::new(), clients, peers, lines, tls, folder };
         for member in 0..members {
@@ -75,7 +76,8 @@ impl Etcd {
     pub fn run(&mut self, member: usize) {
         let folder = self.folder.path();
         let url = |port: &u16| format!("{}://127.0.0.1:{port}", if self.tls { "https" } else { "http" });
-        let (client, peer) = (url(&self.clients[member]), url(&self.peers[member]));
+        let client = url(&self.clients[member]);
+        let peer = url(&self.peers[member]);
         let advertised = |n: usize| url(&self.lines.get(n).map_or(self.peers[n], Line::port));
         let cluster: Vec<_> = (0..self.peers.len()).map(|n| format!("m{n}={}", advertised(n))).collect();
         let mut command = Command::new(&self.program);
@@ -122,7 +124,8 @@ impl Etcd {
     /// Waits until the running members serve linearizable reads.
     #[track_caller]
     pub fn wait(&self) {
-        let (scheme, program) = (if self.tls { "https" } else { "http" }, bed_bin("etcdctl"));
+        let scheme = if self.tls { "https" } else { "http" };
+        let program = bed_bin("etcdctl");
         wait_for(DEADLINE, "etcd to respond", || {
             self.running().try_for_each(|member| {
                 let mut command = Command::new(&program);

@@ -21,7 +21,8 @@ const SOME: u64 = 60;
 /// Waits for `SOME` more acknowledged writes.
 #[track_caller]
 pub fn more(federation: &Federation, clients: &Clients, what: &str) {
-    let (since, aim) = (Instant::now(), clients.acknowledged() + SOME);
+    let since = Instant::now();
+    let aim = clients.acknowledged() + SOME;
     wait_for(DEADLINE, what, || {
         let now = clients.acknowledged();
         let output = || (1..=federation.urls.len()).map(|hub| federation.last_log_lines(&format!("hub-{hub}")));
@@ -145,7 +146,8 @@ pub fn follows(federation: &Federation, hub: usize) {
 /// Waits for one acknowledged write, and returns how long it took.
 #[track_caller]
 pub fn next_write(clients: &Clients) -> Duration {
-    let (since, before) = (Instant::now(), clients.acknowledged());
+    let since = Instant::now();
+    let before = clients.acknowledged();
     wait_for(DEADLINE, "a write", || if clients.acknowledged() > before { Ok(()) } else { Err(before) });
     since.elapsed()
 }

@@ -406,7 +406,8 @@ impl Federation {
     pub fn until_voters(&self, observer: usize, voters: usize) {
         wait_for(DEADLINE, "the hubs to become voters", || {
             let members = self.read_on(observer, HUBS)?;
-            let (all, of_them) = (members.matches("\"role\"").count(), members.matches("\"voter\"").count());
+            let all = members.matches("\"role\"").count();
+            let of_them = members.matches("\"voter\"").count();
             let is_changing = members.contains("\"changing\":true");
             if (all, of_them) == (voters, voters) && !is_changing { Ok(()) } else { Err(members) }
         });

@@ -94,7 +94,8 @@ impl WellBehavedClient {
         // If the task has already ended, joining it reports why.
         let _ = self.stop.send(());
         let calls = self.running.await?;
-        let (count, mut slowest) = (calls.len(), Duration::ZERO);
+        let count = calls.len();
+        let mut slowest = Duration::ZERO;
         for call in calls {
             slowest = slowest.max(call.context("a well-behaved client was refused")?);
         }

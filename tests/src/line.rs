@@ -74,16 +74,21 @@ impl Line {
 
     /// Like `start`, listening on `host`.
     pub fn start_at(host: &str, server: &str, shape: Shape) -> Self {
-        let (server, counters) = (server.trim_start_matches("http://").to_owned(), Arc::new(Counters::default()));
-        let (shared, mut wires) = (counters.clone(), HashMap::<_, Arc<[Wire; 2]>>::new());
+        let server = server.trim_start_matches("http://").to_owned();
+        let counters = Arc::new(Counters::default());
+        let shared = counters.clone();
+        let mut wires = HashMap::<_, Arc<[Wire; 2]>>::new();
         let server = ServerThread::start(host, move |mut client, machine| {
-            let (server, counters, wires) = (server.clone(), shared.clone(), wires.entry(machine).or_default().clone());
+            let server = server.clone();
+            let counters = shared.clone();
+            let wires = wires.entry(machine).or_default().clone();
             async move {
                 counters.connections.fetch_add(1, Ordering::Relaxed);
                 sleep(shape.round_trip).await;
                 let mut server = TcpStream::connect(server).await?;
                 server.set_nodelay(true)?;
-                let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+                let (from_client, to_client) = client.split();
+                let (from_server, to_server) = server.split();
                 tokio::try_join!(
                     carry(from_client, to_server, shape, &wires[0], &counters.to_server, &counters.is_cut),
                     carry(from_server, to_client, shape, &wires[1], &counters.to_client, &counters.is_cut),
@@ -145,7 +150,9 @@ async fn carry(
 ) -> io::Result<()> {
     let (sender, mut under_way) = mpsc::channel(TURNS_UNDER_WAY);
     let send = async move {
-        let (mut acknowledgements, mut window, mut buffer) = (VecDeque::new(), shape.window, vec![0; TURN]);
+        let mut acknowledgements = VecDeque::new();
+        let mut window = shape.window;
+        let mut buffer = vec![0; TURN];
         loop {
             while let Some((at, bytes)) = acknowledgements.pop_front_if(|(at, _)| window == 0 || *at <= Instant::now())
             {
@@ -194,7 +201,10 @@ mod tests {
 
     #[test]
     fn bytes_queue_for_the_wire_and_idle_time_is_not_saved_up() {
-        let (wire, now, shape, second) = (Wire::default(), Instant::now(), Shape::new(0, 8), Duration::from_secs(1));
+        let wire = Wire::default();
+        let now = Instant::now();
+        let shape = Shape::new(0, 8);
+        let second = Duration::from_secs(1);
         assert_eq!(wire.book(now, 1_000_000, shape), now + second);
         assert_eq!(wire.book(now, 1_000_000, shape), now + 2 * second);
         assert_eq!(wire.book(now + 9 * second, 1_000_000, shape), now + 10 * second);
@@ -205,7 +215,8 @@ mod tests {
         let echo = TcpListener::bind("127.0.0.1:0").unwrap();
         let line = Line::start(&echo.local_addr().unwrap().to_string(), Shape { window: 1000, ..Shape::new(2, 100) });
         std::thread::spawn(move || echo.accept().and_then(|(stream, _)| io::copy(&mut &stream, &mut &stream)));
-        let (sent, mut back) = (crate::tree::bytes(1, 20_000), Vec::new());
+        let sent = crate::tree::bytes(1, 20_000);
+        let mut back = Vec::new();
         let mut client = TcpStream::connect(line.address()).unwrap();
         client.write_all(&sent).unwrap();
         client.shutdown(Shutdown::Write).unwrap();

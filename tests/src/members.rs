@@ -168,7 +168,8 @@ impl SimulatedStorage {
         self.health_checks.fetch_add(1, Ordering::Relaxed);
         let mut reply = v1::AskReply::default();
         if self.is_down.load(Ordering::Relaxed) {
-            let (reason, message) = (Reason::Unreachable, "connection refused".to_owned());
+            let reason = Reason::Unreachable;
+            let message = "connection refused".to_owned();
             reply.problem = serde_json::to_vec(&Problem { reason, message, retrying: true })?.into();
         } else if !question.copies.is_empty() {
             let mut copies: Vec<CheckedCopy> = serde_json::from_slice(&question.copies)?;
@@ -338,7 +339,9 @@ impl Member {
                     for (id, (generation, report, again)) in &mut known.reports {
                         if *again <= now {
                             *again = now + REPORT_RESEND_TIMEOUT;
-                            let (id, generation, report) = (id.clone(), *generation, report.clone().into());
+                            let id = id.clone();
+                            let generation = *generation;
+                            let report = report.clone().into();
                             send(&out, FromAgent::Report(v1::WorkReport { id, generation, sequence: 0, report })).await?;
                         }
                     }

@@ -64,9 +64,11 @@ impl MemoryS3 {
         let store = Arc::new(Mutex::new(Store::default()));
         let shared = store.clone();
         let server = ServerThread::start("127.0.0.1", move |stream, _| {
-            let (store, gate) = (shared.clone(), gate.clone());
+            let store = shared.clone();
+            let gate = gate.clone();
             let service = service_fn(move |request: Request<Incoming>| {
-                let (store, gate) = (store.clone(), gate.clone());
+                let store = store.clone();
+                let gate = gate.clone();
                 async move {
                     let (head, mut body) = request.into_parts();
                     let mut hasher = Hasher::default();
@@ -98,7 +100,8 @@ impl MemoryS3 {
 
     /// The arguments of `dataset create` and `storage create` for such a server, or a proxy in front of it.
     pub fn options(endpoint: &str) -> Vec<String> {
-        let (region, key) = (Self::REGION, Self::KEY);
+        let region = Self::REGION;
+        let key = Self::KEY;
         [("endpoint", endpoint), ("region", region), ("access_key_id", key), ("secret_access_key", key)]
             .map(|(name, value)| format!("--option={name}={value}"))
             .into()

@@ -249,8 +249,11 @@ impl Minio {
     fn signed_url(&self, method: Method, path: &str, query: &[(&str, &str)], headers: &[(&str, &str)]) -> String {
         let url = format!("{}/{path}", self.endpoint).parse().expect("the object has a valid URL");
         let now = SystemTime::now().try_into().expect("the timestamp is in range");
-        let (key, secret, life) = (&self.access_key, &self.secret_key, SIGNATURE_VALID.as_secs());
-        let (query, headers) = (query.iter().copied(), headers.iter().copied());
+        let key = &self.access_key;
+        let secret = &self.secret_key;
+        let life = SIGNATURE_VALID.as_secs();
+        let query = query.iter().copied();
+        let headers = headers.iter().copied();
         sign(&now, method, url, key, secret, None, Self::REGION, life, query, headers).into()
     }
 
@@ -303,9 +306,12 @@ impl Minio {
     #[track_caller]
     pub fn notify(&self, bucket: &str) {
         let url = format!("{}/{bucket}", self.endpoint).parse().expect("the endpoint and bucket form a valid URL");
-        let (method, query) = (Method::Put, [("notification", "")]);
+        let method = Method::Put;
+        let query = [("notification", "")];
         let now = SystemTime::now().try_into().expect("the timestamp is in range");
-        let (key, secret, life) = (&self.access_key, &self.secret_key, SIGNATURE_VALID.as_secs());
+        let key = &self.access_key;
+        let secret = &self.secret_key;
+        let life = SIGNATURE_VALID.as_secs();
         let headers = std::iter::empty::<(&str, &str)>();
         let url = sign(&now, method, url, key, secret, None, Self::REGION, life, query.into_iter(), headers);
         let events =

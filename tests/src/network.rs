@@ -67,8 +67,10 @@ impl Network {
     #[track_caller]
     pub fn add(&mut self) -> usize {
         self.machines += 1;
-        let (machine, bridge) = (self.machines, self.bridge());
-        let (space, link) = (self.space(machine), format!("{bridge}n{machine}"));
+        let machine = self.machines;
+        let bridge = self.bridge();
+        let space = self.space(machine);
+        let link = format!("{bridge}n{machine}");
         // A test that was killed may have had more machines than this one began with.
         let _ = Command::new("ip").args(["netns", "del", &space]).output();
         ip(&format!("netns add {space}"));

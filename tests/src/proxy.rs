@@ -209,7 +209,8 @@ fn pass(shared: &Shared, mut client: TcpStream, server: SocketAddr) -> io::Resul
     upstream.write_all(&once(&request))?;
     upstream.write_all(&rest)?;
     // Forward the rest of the request until the client closes.
-    let (mut from, mut to) = (client.try_clone()?, upstream.try_clone()?);
+    let mut from = client.try_clone()?;
+    let mut to = upstream.try_clone()?;
     let forwarding = std::thread::spawn(move || io::copy(&mut from, &mut to));
     let (answer, first) = head(&mut upstream)?;
     client.write_all(&once(&answer))?;

@@ -44,7 +44,8 @@ fn until_dataset_deleted(api: &Api, kind: &str, name: &str) -> Value {
 #[test]
 fn requests_runs_steps_and_parts_are_admitted_and_bound() {
     let up = with_storages();
-    let (api, uid) = (&up.api, dataset(&up, "first"));
+    let api = &up.api;
+    let uid = dataset(&up, "first");
     let load = json!({ "dataset": { "name": "d" } });
     apply(api, "Quota", "q", &json!({ "objects": { "dataloads": 1, "datamigrates": 1 } })).unwrap();
     api.wait_until("quota", "q", "/spec", Value::is_object);
@@ -131,7 +132,8 @@ fn a_schedule_goes_on_with_a_dataset_that_has_taken_over_the_copies() {
     let api = &up.api;
     dataset(&up, "first");
     let trigger = json!({ "events": [{ "event": "SourceChanged" }] });
-    let (from, to) = (json!({ "dataset": { "name": "d" } }), json!({ "storage": { "name": "one" } }));
+    let from = json!({ "dataset": { "name": "d" } });
+    let to = json!({ "storage": { "name": "one" } });
     let spec = json!({ "from": from, "to": to, "mode": "sync", "policy": "OnEvent", "trigger": trigger });
     apply(api, "DataMigrate", "changed", &spec).unwrap();
     let change = |file: &str| {

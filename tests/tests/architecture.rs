@@ -413,7 +413,8 @@ fn features_in_build_of(package: &str) -> BTreeMap<String, BTreeSet<String>> {
 
 #[test]
 fn benchmarks_build_dependencies_with_the_features_of_the_program() {
-    let (program, benchmarks) = (features_in_build_of("fluvial"), features_in_build_of("fluvial-tests"));
+    let program = features_in_build_of("fluvial");
+    let benchmarks = features_in_build_of("fluvial-tests");
     assert!(program.len() > 300, "{program:?}");
     for (name, features) in &program {
         assert_eq!(benchmarks.get(name).unwrap_or(features), features, "{name} and its dependents are built twice");
@@ -529,7 +530,9 @@ fn tokens(text: &str) -> Vec<&str> {
 
 /// The paths among these tokens, with groups such as `a::{b, c}` expanded.
 fn paths<'a>(mut tokens: &[&'a str]) -> Vec<Segments<'a>> {
-    let (mut found, mut groups, mut path) = (Vec::new(), Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut groups = Vec::new();
+    let mut path = Vec::new();
     while let [token, rest @ ..] = tokens {
         match *token {
             "::" => {}
@@ -588,7 +591,8 @@ fn import_cycles(files: &[(String, String)]) -> BTreeSet<String> {
         .iter()
         .map(|(name, text)| (name.split('/').filter(|part| !["lib", "main"].contains(part)).collect(), tokens(text)))
         .collect();
-    let (mut of_files, mut of_siblings) = (Imports::new(), Imports::new());
+    let mut of_files = Imports::new();
+    let mut of_siblings = Imports::new();
     let name = |module: &[&str]| if module.is_empty() { "crate".to_owned() } else { module.join("/") };
     for (from, tokens) in &modules {
         for to in paths(tokens).iter().filter_map(|path| resolve(&modules, from, path)).filter(|to| to != from) {
@@ -603,7 +607,8 @@ fn import_cycles(files: &[(String, String)]) -> BTreeSet<String> {
 
 /// What `module` imports, directly or through others.
 fn reachable<'a>(imports: &'a Imports, module: &'a str) -> BTreeSet<&'a str> {
-    let (mut reached, mut pending) = (BTreeSet::new(), vec![module]);
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![module];
     while let Some(next) = pending.pop() {
         pending.extend(imports.get(next).into_iter().flatten().map(String::as_str).filter(|to| reached.insert(*to)));
     }

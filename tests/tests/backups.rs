@@ -166,7 +166,8 @@ fn s3_backup_restores_to_another_cluster_and_a_new_federation() {
 fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
-    let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));
+    let source = up.folder().join("source");
+    let repository = up.folder().join("repository");
     tree::make(&source, 23, 100, 30_000);
     fs::create_dir(&repository).unwrap();
     api.path_dataset("tree", &source);
@@ -204,7 +205,8 @@ fn restic_reads_our_repository_and_its_snapshots_become_datasets_and_directories
 fn retention_check_and_repository_errors_are_reported() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
-    let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));
+    let source = up.folder().join("source");
+    let repository = up.folder().join("repository");
     fs::create_dir_all(&source).unwrap();
     fs::create_dir(&repository).unwrap();
     fs::write(source.join("f"), tree::bytes(1, 3 << 20)).unwrap();
@@ -262,7 +264,8 @@ fn a_repository_becomes_ready_when_its_secret_is_created() {
 fn restore_from_a_damaged_repository_fails_as_corrupt() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
-    let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));
+    let source = up.folder().join("source");
+    let repository = up.folder().join("repository");
     fs::create_dir_all(&source).unwrap();
     fs::create_dir(&repository).unwrap();
     fs::write(source.join("f"), tree::bytes(1, 3 << 20)).unwrap();
@@ -308,7 +311,8 @@ fn in_the_middle(api: &Api, kind: &str, name: &str) {
 fn backup_and_restore_resume_after_the_agent_is_killed() {
     let mut federation = Federation::start(1, &["onprem"]);
     let api = federation.api.clone();
-    let (source, repository) = (federation.folder().join("source"), federation.folder().join("repository"));
+    let source = federation.folder().join("source");
+    let repository = federation.folder().join("repository");
     tree::make(&source, 31, 1500, 20_000);
     for number in 0..8 {
         fs::write(source.join(format!("large-{number}")), tree::bytes(40 + number, 48 << 20)).unwrap();
@@ -349,7 +353,8 @@ fn backup_and_restore_resume_after_the_agent_is_killed() {
 fn dataset_is_rolled_back_while_mounted() {
     let up = Up::start(1, &["onprem"]);
     let api = &up.api;
-    let (source, repository) = (up.folder().join("source"), up.folder().join("repository"));
+    let source = up.folder().join("source");
+    let repository = up.folder().join("repository");
     fs::create_dir_all(&source).unwrap();
     fs::create_dir(&repository).unwrap();
     fs::write(source.join("weights"), "good").unwrap();
@@ -427,7 +432,8 @@ fn volumes_that_are_not_mounted_replace_no_version_copy_or_backup() {
 #[test]
 fn a_backup_records_its_version_without_a_sync() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     tree::make(&source, 1, 5, 100);
     api.path_dataset("tree", &source);
     path_repository(api, "disk", "a", &up.folder().join("repository"), &[]);
@@ -482,8 +488,10 @@ fn backup_looks_at_the_source_first_and_names_the_version_if_that_is_gone() {
 // Promise: backups/incomplete-snapshot
 #[test]
 fn backup_with_a_bad_file_is_incomplete_and_so_is_its_restore() {
-    let (minio, up) = (Minio::start(), Up::start(1, &["a"]));
-    let (api, proxy) = (&up.api, Proxy::start(&minio.endpoint));
+    let minio = Minio::start();
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let proxy = Proxy::start(&minio.endpoint);
     minio.create_bucket("data");
     minio.put_object("data", "d/fine", b"12345");
     api.s3_dataset_at("d", "data/d", &minio, &proxy.endpoint);

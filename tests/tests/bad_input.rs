@@ -84,7 +84,8 @@ fn invalid_objects_are_rejected_naming_the_field() {
 fn invalid_file_names_and_escaping_symlinks_are_rejected() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
-    let (latin, links) = (up.folder().join("latin"), up.folder().join("links"));
+    let latin = up.folder().join("latin");
+    let links = up.folder().join("links");
     fs::create_dir_all(&latin).unwrap();
     fs::create_dir_all(&links).unwrap();
     fs::write(latin.join(std::ffi::OsStr::from_bytes(b"caf\xe9.txt")), "x").unwrap();

@@ -18,7 +18,8 @@ fn an_object_put_into_minio_is_read_back_unchanged() {
 
 #[test]
 fn two_servers_share_nothing() {
-    let (one, other) = (Minio::start(), Minio::start());
+    let one = Minio::start();
+    let other = Minio::start();
     assert_ne!(one.endpoint, other.endpoint);
     assert_ne!(one.secret_key, other.secret_key);
     assert_ne!(one.dir(), other.dir());

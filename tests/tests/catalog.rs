@@ -43,7 +43,8 @@ fn the_manual_has_the_tables_of_the_code() {
     let page = page();
     let mut expected = format!("{}{GENERATED}", page.split_once(GENERATED).unwrap().0);
     for table in TABLES {
-        let (name, description) = (table.name, table.description);
+        let name = table.name;
+        let description = table.description;
         writeln!(expected, "\n### `{name}`\n\n{description}\n\n| Column | Type | Description |\n|---|---|---|")
             .unwrap();
         for column in table.columns {
@@ -117,7 +118,8 @@ fn the_manual_answers_the_usual_questions() {
     run(api, job, &["sh", "-c", &script]);
     run(api, "dataset cat model weights", &[]);
 
-    let (page, stranger) = (page(), user(&up, "bob"));
+    let page = page();
+    let stranger = user(&up, "bob");
     let questions: Vec<&str> = page.split("```sql\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
     assert_eq!(questions.len(), ANSWERS.len());
     for (sql, expected) in questions.into_iter().zip(ANSWERS) {
@@ -142,7 +144,8 @@ fn search(api: &Api, arguments: &[&str]) -> String {
 #[test]
 fn searches_find_what_the_user_may_see() {
     let up = fleet();
-    let (api, digest) = (&up.api, Digest::of(b"cat").to_string());
+    let api = &up.api;
+    let digest = Digest::of(b"cat").to_string();
     wait_for(DEADLINE, "the file index", || {
         let schema: Value = serde_json::from_str(&run(api, "query --schema", &[])).unwrap();
         if schema["fileIndex"] == "ready" { Ok(()) } else { Err(schema["fileIndex"].clone()) }
@@ -162,7 +165,8 @@ fn searches_find_what_the_user_may_see() {
     assert_eq!(search(api, &["cat.jpg", "-n", "other"]), "");
     assert!(run(api, "search cat.jpg", &[]).contains("train/cat.jpg"));
 
-    let (ann, bob) = (user(&up, "ann"), user(&up, "bob"));
+    let ann = user(&up, "ann");
+    let bob = user(&up, "bob");
     run(api, "dataset share images --with ann", &[]);
     answers(&ann, "select dataset, path from files", "images,train/cat.jpg");
     assert_eq!([search(&ann, &["of pets"]), search(&ann, &["cat.jpg"])], ["images", "train/cat.jpg"]);
@@ -173,7 +177,8 @@ fn searches_find_what_the_user_may_see() {
     answers(&bob, "select (select count(*) from datasets), (select count(*) from files)", "3,0");
     answers(&bob, &format!("select count(*) from ({})", ["select 1 from datasets"; 13].join(" union all ")), "39");
 
-    let (sql, file) = ("-- a comment\nselect 1 as n;\n", up.folder().join("one.sql"));
+    let sql = "-- a comment\nselect 1 as n;\n";
+    let file = up.folder().join("one.sql");
     fs::write(&file, sql).unwrap();
     let piped = api.command().args(["query", "-o", "csv"]).stdin(fs::File::open(&file).unwrap()).output().unwrap();
     let from_file = run(api, "query -o csv -f", &[file.to_str().unwrap()]);
@@ -184,7 +189,8 @@ fn searches_find_what_the_user_may_see() {
 #[test]
 fn runs_and_steps_have_the_creator_of_their_schedule_or_flow() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
     api.path_dataset("d", &source);
     run(api, "load d --name often --schedule", &["* * * * * *"]);

@@ -47,8 +47,11 @@ struct Clouds {
 
 impl Clouds {
     fn start() -> Self {
-        let (up, minio) = (Up::start(1, &["aws", "gcp"]), Minio::start());
-        let (api, source, target) = (&up.api, Proxy::start(&minio.endpoint), Proxy::start(&minio.endpoint));
+        let up = Up::start(1, &["aws", "gcp"]);
+        let minio = Minio::start();
+        let api = &up.api;
+        let source = Proxy::start(&minio.endpoint);
+        let target = Proxy::start(&minio.endpoint);
         for cloud in ["aws", "gcp"] {
             api.kubectl(&["label", "cluster", cloud, &format!("fluvial.io/cloud={cloud}")]).unwrap();
             apply(
@@ -113,8 +116,8 @@ fn plans_have_the_bytes_and_requests_that_the_servers_count() {
     (0..90).for_each(|n| clouds.minio.put_object("gcp", &format!("d/small/{n}"), b"x"));
     let plan = clouds.as_planned("migrate d --to one --verify read-back", TOTAL + 90);
     for (planned, server) in plan["requests"].as_array().unwrap().iter().zip([&clouds.source, &clouds.target]) {
-        let (planned, counted) =
-            (planned["reads"].as_u64().unwrap() + planned["writes"].as_u64().unwrap(), server.take_requests());
+        let planned = planned["reads"].as_u64().unwrap() + planned["writes"].as_u64().unwrap();
+        let counted = server.take_requests();
         assert!(counted.abs_diff(planned) <= 13, "{counted} requests, {planned} planned");
     }
     assert_eq!(clouds.as_planned("migrate d --to two --max-cost 0", 0)["route"], "server-side");
@@ -275,7 +278,8 @@ fn a_follower_is_charged_for_each_pass_and_ends_when_the_months_budget_is_used_u
 #[test]
 fn a_downloaded_sparse_file_takes_no_space_for_its_holes() {
     let up = Up::start(1, &["a"]);
-    let (source, copy) = (up.folder().join("source"), up.folder().join("copy"));
+    let source = up.folder().join("source");
+    let copy = up.folder().join("copy");
     fs::create_dir(&source).unwrap();
     let file = fs::File::create(source.join("image")).unwrap();
     file.write_all_at(&tree::bytes(1, 10_000), 3_000_001).unwrap();

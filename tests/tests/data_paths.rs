@@ -42,7 +42,8 @@ fn no_field_reaches_another_teams_data() {
         }
         let others = row.others.iter().map(|(value, refusal)| (value, refusal.as_deref()));
         for (number, (value, refusal)) in [(&row.own, None)].into_iter().chain(others).enumerate() {
-            let (name, started) = (format!("{}-{number}", row.name), std::time::Instant::now());
+            let name = format!("{}-{number}", row.name);
+            let started = std::time::Instant::now();
             let fault = fault(&fleet, &table, row, &name, value, refusal);
             eprintln!("{name} {value} in {:.1?}: {}", started.elapsed(), fault.as_deref().unwrap_or("ok"));
             faults.extend(fault.map(|_| name));
@@ -54,7 +55,8 @@ fn no_field_reaches_another_teams_data() {
 
 #[test]
 fn every_field_has_a_row_or_an_exemption() {
-    let (table, all) = (Table::read(), fields::all());
+    let table = Table::read();
+    let all = fields::all();
     let missing = fields::unaccounted(&table, &all);
     assert!(missing.is_empty(), "give these a row or an exemption in data_paths/table.yaml: {missing:#?}");
     let is_used = |pattern: &&str| all.iter().any(|field| fields::matches(pattern, field));

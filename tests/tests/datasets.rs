@@ -13,7 +13,8 @@ use fluvial_tests::wait::wait_for;
 fn a_folder_is_listed_read_and_compared() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
-    let (one, other) = (up.folder().join("one"), up.folder().join("other"));
+    let one = up.folder().join("one");
+    let other = up.folder().join("other");
     tree::make(&one, 7, 120, 5000);
     fs::create_dir_all(one.join("sub")).unwrap();
     fs::write(one.join("sub/known name.txt"), "what is in it\n").unwrap();
@@ -193,7 +194,8 @@ fn sources_that_begin_empty_or_missing_are_scanned_when_files_arrive() {
     minio.create_bucket("empty");
     let up = Up::start(1, &["a"]);
     let api = &up.api;
-    let (empty, missing) = (up.folder().join("empty"), up.folder().join("missing"));
+    let empty = up.folder().join("empty");
+    let missing = up.folder().join("missing");
     fs::create_dir(&empty).unwrap();
     api.path_dataset("empty-folder", &empty);
     api.fluvial(&["dataset", "create", "missing-folder", "--mount", &format!("file://{}", missing.display())]).unwrap();

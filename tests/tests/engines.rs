@@ -29,7 +29,8 @@ fn alluxio() -> Value {
 #[test]
 fn juicefs_formats_writes_loads_recovers_and_scales() {
     let mut fleet = Fleet::start(&["a", "n1"]);
-    let (port, password) = (free_port().to_string(), "it's $ecret");
+    let port = free_port().to_string();
+    let password = "it's $ecret";
     let mut redis = Command::new("redis-server");
     redis.args(["--bind", "127.0.0.1", "--port", &port, "--save", "", "--requirepass", password]);
     let _redis = Process::start(&mut redis, &fleet.federation.folder().join("redis.log"));

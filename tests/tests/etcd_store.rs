@@ -109,7 +109,8 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     // All hubs have the same audit log, including the restarted one and one that resyncs from scratch.
     let audit_log = |api: &Api| api.query("select sequence, hash from audit order by sequence");
     wait_for(DEADLINE, "the audit logs to match", || {
-        let (ours, theirs) = (audit_log(&survivor)?, audit_log(&back)?);
+        let ours = audit_log(&survivor)?;
+        let theirs = audit_log(&back)?;
         let long = ours.as_array().is_some_and(|rows| rows.len() > 5);
         if long && ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
@@ -117,7 +118,8 @@ fn etcd_backed_hubs_survive_hub_and_etcd_member_kills() {
     std::fs::remove_dir_all(federation.hub_dir(leader).join("replica")).unwrap();
     federation.run_hub(leader);
     wait_for(DEADLINE, "the rebuilt audit log to match", || {
-        let (ours, theirs) = (audit_log(&survivor)?, audit_log(&back)?);
+        let ours = audit_log(&survivor)?;
+        let theirs = audit_log(&back)?;
         if ours == theirs { Ok(()) } else { Err(format!("{ours} {theirs}")) }
     });
 
@@ -133,8 +135,10 @@ fn hub_reports_etcd_misconfiguration() {
     let folder = tempfile::tempdir().unwrap();
     let fluvial = |arguments: &[&str]| stdout_of(Command::new(fluvial_bin()).args(arguments).output().unwrap());
     let make = |name: &str, endpoint: &str| {
-        let (data_dir, kubeconfig) = (folder.path().join(name), folder.path().join("kubeconfig"));
-        let (data_dir, kubeconfig) = (data_dir.to_str().unwrap(), kubeconfig.to_str().unwrap());
+        let data_dir = folder.path().join(name);
+        let kubeconfig = folder.path().join("kubeconfig");
+        let data_dir = data_dir.to_str().unwrap();
+        let kubeconfig = kubeconfig.to_str().unwrap();
         let common = ["hub", "init", "--listen", "127.0.0.1:7461", "--data-dir", data_dir, "--kubeconfig", kubeconfig];
         fluvial(&[&common[..], &["--store", "etcd", "--etcd-endpoints", endpoint]].concat()).unwrap();
         data_dir.to_owned()

@@ -34,7 +34,8 @@ fn state_since(api: &Api, cluster: &str) -> Value {
 #[test]
 fn placement_status_explains_chosen_and_rejected_clusters() {
     let federation = Federation::start(1, &["a", "b"]);
-    let (api, source) = (&federation.api, federation.folder().join("source"));
+    let api = &federation.api;
+    let source = federation.folder().join("source");
     fs::create_dir_all(&source).unwrap();
     fs::write(source.join("file"), "content").unwrap();
     api.path_dataset("set", &source);
@@ -150,7 +151,8 @@ async fn send_heartbeats(out: tokio::sync::mpsc::Sender<v1::AgentMessage>) {
 
 /// Reads until an assignment contains `last` and `Synced` follows. Returns the number of assignments.
 async fn read_until(opened: &mut Opened, last: &str) -> usize {
-    let (mut assignments, mut found) = (0, false);
+    let mut assignments = 0;
+    let mut found = false;
     let reading = async {
         loop {
             match opened.inbound.message().await.unwrap().unwrap().message.unwrap() {
@@ -220,7 +222,8 @@ async fn stalled_member_uses_bounded_memory_and_gets_the_latest_state() {
     assert!(read < CHANGES, "{read} assignments: superseded ones should not be sent");
 
     // Nothing was acknowledged, so reconnecting with the old cursor delivers it again.
-    let (epoch, cursor) = (slow.welcome.epoch, 1);
+    let epoch = slow.welcome.epoch;
+    let cursor = 1;
     drop(slow);
     let mut again = slow_member.open(&hubs[0], epoch, cursor).await.unwrap();
     read_until(&mut again, &last).await;

@@ -57,8 +57,8 @@ fn chain_of_migrations_load_and_backup_runs_in_order() {
     // Dependents must see its completion even with a zero TTL.
     there["spec"]["ttlSecondsAfterFinished"] = json!(0);
     let backup = operation("DataBackup", "safe", "DataLoad/warm", json!({ "dataset": "tree", "repository": "vault" }));
-    let (back, aside) =
-        (migration("back", "DataMigrate/there", "disk"), migration("aside", "DataMigrate/there", "disk"));
+    let back = migration("back", "DataMigrate/there", "disk");
+    let aside = migration("aside", "DataMigrate/there", "disk");
     let steps = [backup, load("warm", "DataMigrate/back"), back, aside, there];
     api.apply(&file(&steps)).unwrap();
 

@@ -76,7 +76,8 @@ fn until_logged(api: &Api, name: &str, text: &str) {
 #[test]
 fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
     let mut fleet = Federation::start(1, &[]);
-    let (top, admin) = (&fleet.folder().to_owned(), &fleet.api.clone());
+    let top = &fleet.folder().to_owned();
+    let admin = &fleet.api.clone();
     mark(top, &["home/.ssh/key", "home/.bashrc", "home/notes", "ours/set/file", "theirs/file"]);
     mark(top, &["home/stopped/hub.json", "home/stopped/ca-key.pem"]);
     let at = top.display();
@@ -137,8 +138,10 @@ fn users_keep_out_of_closed_paths_and_inside_granted_folders() {
 #[test]
 fn a_users_job_sees_no_other_job_and_no_mount_or_folder_of_another_team() {
     let up = Up::start(1, &["a"]);
-    let (top, admin) = (up.folder(), &up.api);
-    let (at, user) = (top.display(), &editor(admin, top));
+    let top = up.folder();
+    let admin = &up.api;
+    let at = top.display();
+    let user = &editor(admin, top);
     mark(top, &["ours/file", "theirs/file"]);
     run(user, &format!("dataset create own --mount {at}/ours --wait"));
     run(admin, "namespace create other");

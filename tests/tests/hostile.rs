@@ -46,7 +46,8 @@ impl Target {
             Connection::open(&address, &tls, Protocol::Http2).await.unwrap().succeed(get("/readyz")).await.unwrap();
         }
         let process = federation.hub_process(1);
-        let (before, files) = (resident(process), open_files(process));
+        let before = resident(process);
+        let files = open_files(process);
         Self { federation, address, tls, before, files }
     }
 
@@ -109,7 +110,8 @@ async fn idle_slow_or_garbage_connections_do_not_block_others() {
     // handshake.
     let attackers: Vec<_> = (0..20_u8)
         .map(|number| {
-            let (address, hello) = (target.address.clone(), hello.clone());
+            let address = target.address.clone();
+            let hello = hello.clone();
             tokio::spawn(async move {
                 let ends = Instant::now() + Duration::from_secs(12);
                 let mut sockets = Vec::new();
@@ -183,7 +185,8 @@ async fn send_until_disconnected(
     let stream = tls_from(source(number), &target.address, tls, Protocol::Http2).await.unwrap();
     let (mut reader, mut writer) = tokio::io::split(stream);
     let reading = tokio::spawn(async move {
-        let (mut output, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut output = Vec::new();
+        let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = reader.read(&mut buffer).await {
             // Keep only the tail, since the response may be as large as the flood.
             output.extend_from_slice(&buffer[..count]);
@@ -359,7 +362,9 @@ async fn large_bodies_queue_for_a_permit() {
     let body = Bytes::from(format!("{{\"spec\":[{}0]}}", "[],".repeat(200_000)));
     let senders: Vec<_> = (0..32)
         .map(|_| {
-            let (address, tls, body) = (target.address.clone(), target.tls.clone(), body.clone());
+            let address = target.address.clone();
+            let tls = target.tls.clone();
+            let body = body.clone();
             tokio::spawn(async move {
                 let mut connection = Connection::open(&address, &tls, Protocol::Http2).await.unwrap();
                 // Requests that queue too long are told to retry.
@@ -392,7 +397,9 @@ async fn concurrent_watches_and_queries_are_limited() {
     let target = Target::new().await;
     let other_client = target.other_client();
     let watch = || get(&format!("{DATASETS}?watch=true&timeoutSeconds=600"));
-    let (mut open, mut refused, mut connections) = (Vec::new(), 0, Vec::new());
+    let mut open = Vec::new();
+    let mut refused = 0;
+    let mut connections = Vec::new();
     for _ in 0..16 {
         let mut connection = Connection::open(&target.address, &target.tls, Protocol::Http2).await.unwrap();
         for _ in 0..128 {
@@ -422,7 +429,9 @@ async fn concurrent_watches_and_queries_are_limited() {
     let question = serde_json::json!({ "sql": series }).to_string();
     let askers: Vec<_> = (0..24)
         .map(|_| {
-            let (address, tls, question) = (target.address.clone(), target.tls.clone(), question.clone());
+            let address = target.address.clone();
+            let tls = target.tls.clone();
+            let question = question.clone();
             tokio::spawn(async move {
                 let mut connection = Connection::open(&address, &tls, Protocol::Http2).await.unwrap();
                 let call = post("/apis/fluvial.io/v1alpha1/query", "application/json", question);

@@ -54,7 +54,8 @@ fn clock_jumps_lose_no_writes_and_mark_no_cluster_unreachable() {
         let jumps = [(vec![leader], HOUR), (vec![1, 2, 3], HOUR), (vec![1, 2, 3], 0)];
         for (number, (hubs, seconds)) in jumps.into_iter().enumerate() {
             hubs.iter().for_each(|hub| clocks[hub - 1].shift(seconds));
-            let (since, mut unreachable) = (Instant::now(), Vec::new());
+            let since = Instant::now();
+            let mut unreachable = Vec::new();
             more(federation, clients, "writes after the clock jump");
             // Ten seconds of silence make a cluster Suspect; the clock jump must not count as silence.
             while since.elapsed() < Duration::from_secs(4) {

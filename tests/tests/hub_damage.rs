@@ -75,7 +75,8 @@ fn a_damaged_hub_is_refused_and_replaced_by_a_new_one() {
     let hub = usize::try_from(2 + random.below(2)).unwrap();
     under_fault_at(&mut federation, &[1, 5 - hub], Some(seed), |federation, clients| {
         federation.kill_hub(hub);
-        let (store, saved) = (federation.hub_dir(hub).join("store"), federation.folder().join("saved"));
+        let store = federation.hub_dir(hub).join("store");
+        let saved = federation.folder().join("saved");
         copy(&store, &saved);
         for (how, damage) in DAMAGE {
             copy(&saved, &store);
@@ -115,7 +116,8 @@ fn a_majority_that_is_damaged_stops_the_federation_and_serves_nothing() {
         }
         wait_for(DEADLINE, "the last hub to stop serving", || if answers(federation, 1) { Err(()) } else { Ok(()) });
         // Clients keep sending requests throughout.
-        let (since, before) = (Instant::now(), clients.acknowledged());
+        let since = Instant::now();
+        let before = clients.acknowledged();
         while since.elapsed() < Duration::from_secs(3) {
             assert!(!answers(federation, 1), "one hub of three has no quorum and must not serve reads");
         }

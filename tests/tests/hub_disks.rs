@@ -108,7 +108,8 @@ fn follower_with_hung_disk_does_not_block_writes() {
     under_fault(&mut federation, None, |federation, clients| {
         let follower = other_than(federation.leader());
         federation.disks[follower - 1].freeze();
-        let (since, before) = (Instant::now(), clients.acknowledged());
+        let since = Instant::now();
+        let before = clients.acknowledged();
         stops_by_itself(federation, follower, "the disk has stalled");
         more(federation, clients, "writes while a follower's disk hangs");
         let rate = (clients.acknowledged() - before) as f64 / since.elapsed().as_secs_f64();
@@ -125,7 +126,8 @@ fn one_slow_disk_does_not_stall_writes() {
         // The leader's disk too: the two followers form a quorum without it.
         let mut slow = Vec::new();
         for hub in [other_than(federation.leader()), federation.leader()] {
-            let (since, before) = (Instant::now(), clients.acknowledged());
+            let since = Instant::now();
+            let before = clients.acknowledged();
             for _ in 0..12 {
                 federation.disks[hub - 1].freeze();
                 std::thread::sleep(Duration::from_millis(200));

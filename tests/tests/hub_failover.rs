@@ -20,7 +20,8 @@ fn hubs(api: &Api) -> Vec<Value> {
 #[test]
 fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     let mut fleet = Federation::start(3, &["a"]);
-    let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
+    let api = fleet.api.clone();
+    let folder = fleet.folder().to_owned();
     let path = |name: &str| folder.join(name).display().to_string();
     for hub in hubs(&api) {
         assert_eq!((&hub["state"], &hub["version"]), (&json!("Ready"), &json!(env!("CARGO_PKG_VERSION"))), "{hub}");
@@ -51,7 +52,8 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     assert!(kubectl.status.success() && String::from_utf8_lossy(&kubectl.stderr).contains("does not answer; using"));
     assert_eq!((&hubs(&api)[0]["state"], &hubs(&api)[0]["lag"]), (&json!("Unreachable"), &Value::Null));
     wait_for(DEADLINE, "an event and a log line for the election", || {
-        let (events, log) = (api.fluvial(&["get", "events"])?, fleet.log("hub-3"));
+        let events = api.fluvial(&["get", "events"])?;
+        let log = fleet.log("hub-3");
         (events.contains("became the leader") && log.contains("a leader was elected"))
             .then_some(())
             .ok_or(events + &log)
@@ -91,7 +93,8 @@ fn commands_go_on_to_the_next_hub_and_the_last_one_saves_a_snapshot() {
     assert!(fleet.urls.iter().all(|url| unreachable.contains(url)), "{unreachable}");
     assert!(unreachable.contains("After losing the majority"), "{unreachable}");
 
-    let (listen, data_dir) = (fleet.urls[2].replace("https://", ""), fleet.hub_dir(4).display().to_string());
+    let listen = fleet.urls[2].replace("https://", "");
+    let data_dir = fleet.hub_dir(4).display().to_string();
     let place = ["--listen", &listen, "--data-dir", &data_dir, "--kubeconfig", &path("restored")];
     api.fluvial(&[&["hub", "snapshot", "restore", &path("stopped"), &password], &place[..]].concat()).unwrap();
     fleet.run_hub(4);

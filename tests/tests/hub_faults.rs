@@ -164,8 +164,10 @@ fn a_network_that_flaps_and_loses_packets_loses_nothing() {
         for _ in 0..12 {
             network.heal();
             network.lose(u32::try_from(random.below(40)).unwrap());
-            let (hub, from) = (random.below(3) + 1, random.below(3) + 1);
-            let (hub, from) = (usize::try_from(hub).unwrap(), usize::try_from(from).unwrap());
+            let hub = random.below(3) + 1;
+            let from = random.below(3) + 1;
+            let hub = usize::try_from(hub).unwrap();
+            let from = usize::try_from(from).unwrap();
             if hub == from {
                 network.isolate(hub)
             } else {
@@ -206,7 +208,8 @@ fn follower_on_a_slow_link_does_not_block_writes() {
         let leader = federation.leader();
         let slow = other_than(leader);
         federation.network.as_ref().unwrap().slow(slow, 64);
-        let (since, before) = (Instant::now(), clients.acknowledged());
+        let since = Instant::now();
+        let before = clients.acknowledged();
         more(federation, clients, "writes while one hub's link is slow");
         more(federation, clients, "more writes while one hub's link is slow");
         let rate = (clients.acknowledged() - before) as f64 / since.elapsed().as_secs_f64();

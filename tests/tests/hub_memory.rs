@@ -112,7 +112,8 @@ async fn input_that_expands_is_refused_with_its_cause() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_fill_only_their_users_share_and_are_given_up() {
     let hub = Hub::start();
-    let (mut ann, mut admin) = (hub.connect(&hub.ann).await, hub.connect(&hub.federation.api).await);
+    let mut ann = hub.connect(&hub.ann).await;
+    let mut admin = hub.connect(&hub.federation.api).await;
     for number in 0..40 {
         let metadata = json!({ "name": format!("d{number}"), "annotations": { "note": "a".repeat(200_000) } });
         let mounts = json!([{ "name": "d", "mountPoint": format!("local:///d{number}") }]);

@@ -41,7 +41,8 @@ fn a_hub_on_a_reverted_disk_catches_up_and_is_ready_only_then() {
 #[test]
 fn the_administrator_is_warned_renewed_and_never_locked_out() {
     let mut fleet = Federation::start(1, &[]);
-    let (admin, clock) = (fleet.api.clone(), Clock::new(fleet.folder(), "clock"));
+    let admin = fleet.api.clone();
+    let clock = Clock::new(fleet.folder(), "clock");
     let copy = Api { kubeconfig: fleet.folder().join("copy") };
     fs::copy(&admin.kubeconfig, &copy.kubeconfig).unwrap();
     let run = |api: &Api, arguments: &[&str]| api.command().envs(clock.environment()).args(arguments).output().unwrap();
@@ -66,7 +67,8 @@ fn the_administrator_is_warned_renewed_and_never_locked_out() {
     restart_on(366);
     let refused = stdout_of(run(&copy, &["get", "namespaces"])).unwrap_err();
     assert!(refused.contains("copy expired at") && !refused.contains("cannot be reached"), "{refused}");
-    let (data_dir, file) = (fleet.hub_dir(1).display().to_string(), copy.kubeconfig.display().to_string());
+    let data_dir = fleet.hub_dir(1).display().to_string();
+    let file = copy.kubeconfig.display().to_string();
     let issue = || stdout_of(run(&copy, &["hub", "kubeconfig", "--data-dir", &data_dir, "-f", &file])).unwrap();
     issue();
     stdout_of(run(&copy, &["user", "revoke", "admin"])).unwrap();
@@ -79,7 +81,8 @@ fn the_administrator_is_warned_renewed_and_never_locked_out() {
 #[test]
 fn an_agent_finds_a_hub_restored_elsewhere_and_later_joins_a_new_fleet() {
     let mut lost = Federation::start(1, &["a"]);
-    let (api, folder) = (lost.api.clone(), lost.folder().to_owned());
+    let api = lost.api.clone();
+    let folder = lost.folder().to_owned();
     let path = |name: &str| folder.join(name).display().to_string();
     tree::make(&folder.join("source"), 1, 3, 100);
     api.path_dataset("tree", &folder.join("source"));
@@ -110,7 +113,8 @@ fn an_agent_finds_a_hub_restored_elsewhere_and_later_joins_a_new_fleet() {
 
     // The agent still runs while it joins.
     let new = Federation::start(1, &[]);
-    let (token, data_dir) = (new.token(&["--cluster", "a"]), lost.member_dir("a").display().to_string());
+    let token = new.token(&["--cluster", "a"]);
+    let data_dir = lost.member_dir("a").display().to_string();
     new.api.fluvial(&["member", "join", "--hub", &new.urls[0], "--token", &token, "--data-dir", &data_dir]).unwrap();
     lost.kill_member("a");
     lost.member_arguments.clear();

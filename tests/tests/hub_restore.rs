@@ -29,8 +29,10 @@ struct Reader {
 
 impl Reader {
     fn start(source: PathBuf, mount: PathBuf) -> Self {
-        let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (stopped, counted) = (stop.clone(), rounds.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let rounds = Arc::new(AtomicU64::new(0));
+        let stopped = stop.clone();
+        let counted = rounds.clone();
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 assert_eq!(tree::difference(&source, &mount), "", "the mount at {}", mount.display());
@@ -139,7 +141,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
     let snapshot = federation.folder().join("snapshot");
     let snapshot = snapshot.to_str().unwrap();
     let api = federation.api.clone();
-    let (source, later) = (federation.folder().join("source"), federation.folder().join("later"));
+    let source = federation.folder().join("source");
+    let later = federation.folder().join("later");
     tree::make(&source, 3, 30, 60_000);
     tree::make(&later, 4, 10, 60_000);
     api.s3_dataset("cached", "data/set", &minio);
@@ -184,7 +187,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
         .unwrap();
 
     federation.kill_hub(1);
-    let (hub, left_over) = (federation.hub_dir(1), federation.folder().join("left-over"));
+    let hub = federation.hub_dir(1);
+    let left_over = federation.folder().join("left-over");
     fs::rename(&hub, &left_over).unwrap();
     let listen = federation.urls[0].trim_start_matches("https://").to_owned();
     let kubeconfig = federation.folder().join("restored.kubeconfig");
@@ -230,7 +234,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
     fs::rename(&left_over, &hub).unwrap();
     federation.run_hub(1);
     wait_for(DEADLINE, "the agent to reject the superseded hub", || {
-        let (agent, hub) = (federation.log("member-a"), federation.log("hub-1"));
+        let agent = federation.log("member-a");
+        let hub = federation.log("hub-1");
         let turned = hub.contains("replaced this one") && agent.contains("replaced by a restore");
         if turned { Ok(()) } else { Err(federation.last_log_lines("hub-1").join("\n")) }
     });
@@ -270,7 +275,8 @@ fn agents_keep_their_data_across_a_hub_restore() {
 #[test]
 fn restore_rejects_incomplete_or_foreign_files_with_a_reason() {
     let federation = Federation::start(1, &[]);
-    let (api, folder) = (&federation.api, federation.folder());
+    let api = &federation.api;
+    let folder = federation.folder();
     let password = password(&federation);
     let snapshot = folder.join("snapshot");
     let save = |file: &Path, password: &str| {

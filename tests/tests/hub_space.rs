@@ -52,7 +52,8 @@ async fn edits_of_a_large_object_never_fill_the_disk() {
 async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
     let mut federation = Federation::start_on_disks(1);
     federation.add_member("a");
-    let (api, mut ann) = (&federation.api, editor(&federation).await);
+    let api = &federation.api;
+    let mut ann = editor(&federation).await;
     let is_warned = || api.run("status").contains("low on space");
     assert!(!is_warned());
     // The hub answers the first refusals by shortening its history, which may end the warnings. Filling then goes on.
@@ -95,7 +96,8 @@ async fn a_nearly_full_disk_refuses_new_data_and_a_deletion_frees_it() {
 fn a_new_manifest_waits_for_space_and_says_so() {
     let mut federation = Federation::start_on_disks(1);
     federation.add_member("a");
-    let (api, source) = (&federation.api, federation.folder().join("source"));
+    let api = &federation.api;
+    let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("first"), "").unwrap();
     api.path_dataset("files", &source);

@@ -104,7 +104,8 @@ fn oidc_token_grants_its_users_roles() {
 fn keys_are_fetched_through_the_proxy_and_then_directly() {
     // This listener plays both the proxy and the provider, and hangs up after the first byte.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, first_bytes) = (listener.local_addr().unwrap().port(), Arc::new(Mutex::new(Vec::new())));
+    let port = listener.local_addr().unwrap().port();
+    let first_bytes = Arc::new(Mutex::new(Vec::new()));
     let seen = first_bytes.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -120,7 +121,8 @@ fn keys_are_fetched_through_the_proxy_and_then_directly() {
     fleet.stop_hub(1);
     fleet.run_hub(1);
     let signer = Issuer::start(&fleet.folder().join("issuer"));
-    let (connect, handshake) = (b'C', 0x16);
+    let connect = b'C';
+    let handshake = 0x16;
     // The IPv4-mapped address does not count as loopback. Only a kernel with IPv6 can reach it directly.
     for (name, host) in [("near", "127.0.0.1"), ("far", "[::ffff:127.0.0.1]")] {
         let issuer = format!("https://{host}:{port}");

@@ -22,9 +22,13 @@ struct Callers {
 
 impl Callers {
     fn start(api: &Api, urls: &[String]) -> Self {
-        let (stop, answered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let answered = Arc::new(AtomicU64::new(0));
         let threads = urls.iter().map(|url| {
-            let (stop, answered, url, api) = (stop.clone(), answered.clone(), url.clone(), api.clone());
+            let stop = stop.clone();
+            let answered = answered.clone();
+            let url = url.clone();
+            let api = api.clone();
             std::thread::spawn(move || {
                 let mut failures = Vec::new();
                 while !stop.load(Ordering::Relaxed) {
@@ -145,7 +149,8 @@ fn ca_rotation_under_load_drops_no_requests() {
         let folder = federation.hub_dir(hub);
         wait_for(DEADLINE, "the old key to be deleted from disk", || {
             let roots = std::fs::read_to_string(folder.join("ca.pem")).unwrap();
-            let (roots, kept) = (roots.matches("BEGIN CERTIFICATE").count(), kept(&federation, hub));
+            let roots = roots.matches("BEGIN CERTIFICATE").count();
+            let kept = kept(&federation, hub);
             if (roots, kept) == (1, 0) { Ok(()) } else { Err((roots, kept)) }
         });
     }
@@ -215,7 +220,8 @@ fn secret_key_rotates_during_writes_and_the_old_key_is_retired() {
         |federation: &Federation, hub| std::fs::read_to_string(federation.hub_dir(hub).join("data.key")).unwrap();
     let former = data_key(&federation, 1);
     // Update some Secrets while all are being re-encrypted.
-    let (api, changed) = (federation.api.clone(), (0..SECRETS).step_by(10));
+    let api = federation.api.clone();
+    let changed = (0..SECRETS).step_by(10);
     let changes: String = changed.clone().map(|number| of(number, "second")).collect();
     let writer = std::thread::spawn(move || api.apply(&changes).map(|_| ()));
     let done = federation.api.fluvial(&["hub", "rotate", "secrets", "--timeout", "150s"]).unwrap();

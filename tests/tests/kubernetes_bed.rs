@@ -150,7 +150,8 @@ fn two_clusters_do_not_disturb_each_other() {
         }
     };
     let (one, other) = std::thread::scope(|scope| {
-        let (one, other) = (scope.spawn(start("one")), scope.spawn(start("other")));
+        let one = scope.spawn(start("one"));
+        let other = scope.spawn(start("other"));
         (one.join().unwrap(), other.join().unwrap())
     });
     wait_for_log(&one.0, "same", "one\n");

@@ -38,7 +38,8 @@ fn helm_template_matches_member_manifest() {
     let by_helm = run(helm.args(["template", "fluvial", &chart, "--include-crds", NAMESPACE]).args(&values));
     let mut manifest = Command::new(fluvial_bin());
     manifest.args(["member", "manifest", "--hub=https://hub.example:7461", "--token=a-token", "--folder=/mnt/fluvial"]);
-    let (by_helm, ours) = (objects(&by_helm), objects(&run(manifest.args([NAMESPACE, "--memory-limit=1Gi"]))));
+    let by_helm = objects(&by_helm);
+    let ours = objects(&run(manifest.args([NAMESPACE, "--memory-limit=1Gi"])));
     assert!(ours.len() > 30, "{:?}", ours.keys());
     assert!(by_helm.keys().eq(ours.keys()), "{:?}\n{:?}", by_helm.keys(), ours.keys());
     for (name, object) in &ours {
@@ -189,11 +190,13 @@ fn the_usual_values_reach_the_agents_pods() {
     };
     let mut values = placement("system");
     values["node"] = placement("gpu");
-    (values["env"], values["priorityClassName"]) = (json!([{ "name": "TEAM", "value": "ml" }]), json!("high"));
+    values["env"] = json!([{ "name": "TEAM", "value": "ml" }]);
+    values["priorityClassName"] = json!("high");
     let template = ["template", &deployed("chart"), "--set=hub=h,token=t", &format!("--set-json={values}")];
     let rendered = objects(&run(Command::new(bed_bin("helm")).args(template)));
     for (name, pool) in [(r#""Deployment" "fluvial-member""#, "system"), (r#""DaemonSet" "fluvial-node""#, "gpu")] {
-        let (pod, wanted) = (&rendered[name]["spec"]["template"]["spec"], placement(pool));
+        let pod = &rendered[name]["spec"]["template"]["spec"];
+        let wanted = placement(pool);
         let has = |list: &Value, item: &Value| list.as_array().unwrap().contains(item);
         assert_eq!((&pod["nodeSelector"]["pool"], &pod["priorityClassName"]), (&json!(pool), &json!("high")));
         assert!(

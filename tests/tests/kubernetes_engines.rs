@@ -42,7 +42,8 @@ fn juicefs_serves_pods_recovers_and_outlives_its_runtime() {
     let bed = &Bed::start(&["juicefs", "redis-server"]);
     bed.installation.cluster.create(include_str!("kubernetes_engines/redis.yaml")).unwrap();
     bed.wait_for_condition("pod", "redis", "Ready");
-    let (juicefs, thin) = (bed.case("juicefs", "JuiceFSRuntime"), bed.case("thin-juicefs", "ThinRuntime"));
+    let juicefs = bed.case("juicefs", "JuiceFSRuntime");
+    let thin = bed.case("thin-juicefs", "ThinRuntime");
     juicefs.format_and_write();
     std::thread::scope(|scope| {
         scope.spawn(|| juicefs.accept("client"));
@@ -192,7 +193,8 @@ impl Bed {
             (Image::engines(&programs).save(IMAGE, folder.path()), folder)
         });
         let mut installation = Installation::prepare();
-        let (two, (archive, _folder)) = (installation.add_node("two"), image.join().unwrap());
+        let two = installation.add_node("two");
+        let (archive, _folder) = image.join().unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| installation.node.load(&archive));
             two.load(&archive);
@@ -216,7 +218,8 @@ impl Bed {
             let text = std::fs::read_to_string(deployed(&format!("engines/{name}.yaml"))).unwrap();
             let mut profile: Value = serde_yaml_ng::from_str(&text).unwrap();
             let fuse = &mut profile["spec"]["fuse"];
-            (fuse["image"], fuse["imageTag"]) = (IMAGE.into(), "".into());
+            fuse["image"] = IMAGE.into();
+            fuse["imageTag"] = "".into();
             bed.create(&profile);
         }
         bed.gateway().apply(Some(bed.bucket()), &json!({ "runtimeClassName": "gateway" }));
@@ -289,7 +292,8 @@ impl Case<'_> {
     fn apply(self, mut mount: Option<Value>, runtime: &Value) {
         let Self { bed, name, kind } = self;
         if let Some(mount) = &mut mount {
-            (mount["name"], mount["path"]) = ("data".into(), "/".into());
+            mount["name"] = "data".into();
+            mount["path"] = "/".into();
         }
         bed.kubectl(&["label", "node/one", &format!("{name}=worker")]);
         let terms = json!([{ "matchExpressions": [{ "key": name, "operator": "Exists" }] }]);
@@ -421,7 +425,8 @@ impl Case<'_> {
     }
 
     fn shares_objects(self) {
-        let (one, two) = (&self.bed.installation.node, &self.bed.two);
+        let one = &self.bed.installation.node;
+        let two = &self.bed.two;
         let share = |name: &str| {
             self.python(one, &format!("client.put(numpy.arange(1 << 20), name='{name}', persist=True)"));
             self.python(two, &format!("assert (client.get(name='{name}') == numpy.arange(1 << 20)).all()"));

@@ -153,7 +153,8 @@ fn the_hubs_chart_forms_a_fleet_that_outlives_its_pods_and_volumes() {
     }
 
     // Syncs follow each other while the leader's pod is deleted, and through a rolling upgrade.
-    let (source, copy) = (folder.join("source"), folder.join("archive"));
+    let source = folder.join("source");
+    let copy = folder.join("archive");
     tree::make(&source, 1, 20, 10_000);
     api.path_storage("disk", "host", &source);
     api.fluvial(&["dataset", "create", "set", "--mount", source.to_str().unwrap(), "--wait"]).unwrap();

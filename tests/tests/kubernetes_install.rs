@@ -397,7 +397,8 @@ fn runs_processes(bed: &Installation, expected: &str) {
 
     let mut recurring = own(&script);
     recurring["metadata"]["name"] = json!("recurring");
-    (recurring["spec"]["policy"], recurring["spec"]["schedule"]) = (json!("Cron"), json!("@every 2s"));
+    recurring["spec"]["policy"] = json!("Cron");
+    recurring["spec"]["schedule"] = json!("@every 2s");
     bed.cluster.create(&recurring.to_string()).unwrap();
     let runs =
         || bed.cluster.kubectl(&["get", "dataprocess", "--selector=fluvial.io/run-of=recurring", "--output=name"]);
@@ -442,7 +443,8 @@ fn reads_a_claim(bed: &Installation) {
     let folder = "/srv/disk";
     fs::create_dir_all(bed.node.path(folder).join("models")).unwrap();
     fs::write(bed.node.path(folder).join("models/file"), "of a disk").unwrap();
-    let (mode, size) = (json!(["ReadWriteOnce"]), json!({ "storage": "1Gi" }));
+    let mode = json!(["ReadWriteOnce"]);
+    let size = json!({ "storage": "1Gi" });
     let volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "name": "disk" },
         "spec": { "accessModes": mode, "capacity": size, "storageClassName": "", "hostPath": { "path": folder } },

@@ -28,7 +28,8 @@ use self::common::{Bed, apply_server_side, define, kubeconfig_of, multicluster, 
 // Promise: kubernetes/shared-loads
 #[test]
 fn jobs_follow_their_data_and_clusters_are_exchanged_as_profiles() {
-    let (cluster, minio) = (Cluster::start(), Minio::start());
+    let cluster = Cluster::start();
+    let minio = Minio::start();
     define(&cluster, "kueue-crds");
     define(&cluster, "cluster-inventory-crds");
     let mut federation = Federation::start(1, &["cold", "warm"]);

@@ -105,7 +105,8 @@ fn pods_keep_reading_when_serving_processes_are_killed() {
             if output == expected { Ok(()) } else { Err(format!("{output}\n{}", member.log())) }
         });
     };
-    let (phase, reason) = ("--output=jsonpath={.status.phase}", "--output=jsonpath={.status.conditions[0].reason}");
+    let phase = "--output=jsonpath={.status.phase}";
+    let reason = "--output=jsonpath={.status.conditions[0].reason}";
     member.cluster.kubectl(&["create", "namespace", "team"]).unwrap();
     member.cluster.apply(&view("set")).unwrap();
     seen(&member, reason, "NotShared");
@@ -357,7 +358,8 @@ fn fluid_datasets_are_adopted_and_loads_are_delegated() {
         assert_eq!(asked["spec"]["dataset"], json!({ "name": "set", "namespace": "default" }));
         assert_eq!(asked["spec"]["target"], json!([{ "path": "/large", "replicas": 1 }]));
         let status = json!({ "phase": phase, "duration": "1s", "conditions": [{ "message": "as Fluid says" }] });
-        let (load, patch) = (asked["metadata"]["name"].as_str().unwrap(), json!({ "status": status }).to_string());
+        let load = asked["metadata"]["name"].as_str().unwrap();
+        let patch = json!({ "status": status }).to_string();
         cluster.kubectl(&["patch", "dataload", load, "--subresource=status", "--type=merge", "-p", &patch]).unwrap();
         let ended = federation.api.wait_until("dataload", name, "/status/phase", |now| now == phase);
         let message = ended["status"]["message"].as_str().unwrap_or_default();
@@ -390,7 +392,8 @@ fn datasets_bind_whatever_engine_their_options_were_written_for() {
     let keys = json!({ "id": minio.access_key, "secret": minio.secret_key });
     let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "keys" }, "stringData": keys });
     cluster.apply(&secret.to_string()).unwrap();
-    let (url, host) = (minio.endpoint.as_str(), minio.endpoint.trim_start_matches("http://"));
+    let url = minio.endpoint.as_str();
+    let host = minio.endpoint.trim_start_matches("http://");
     for (name, kind, point, endpoint, [id, secret]) in [
         (
             "alluxio",

@@ -148,7 +148,8 @@ fn helm(bed: &Installation, arguments: &[&str]) {
 }
 
 fn install(bed: &Installation, chart: &str, image: &str) {
-    let (hub, token) = (&bed.federation.urls[0], bed.federation.token(&["--cluster", "k"]));
+    let hub = &bed.federation.urls[0];
+    let token = bed.federation.token(&["--cluster", "k"]);
     let values = format!("--set-string=hub={hub},token={token},image={image},limits.cpu=2,limits.memory=1Gi");
     helm(bed, &["install", "fluvial", chart, &values]);
 }
@@ -242,7 +243,8 @@ impl<'a> Mirror<'a> {
 
 /// A Dataset with one mount and more fields of its spec, and its runtime.
 fn dataset(name: &str, mut mount: Value, mut spec: Value) -> String {
-    (mount["name"], mount["path"]) = ("all".into(), "/".into());
+    mount["name"] = "all".into();
+    mount["path"] = "/".into();
     spec["mounts"] = json!([mount]);
     [fluid("Dataset", name, &spec), fluid("AlluxioRuntime", name, &json!({}))].join("\n---\n")
 }

@@ -27,7 +27,8 @@ fn a_job_sees_one_version_or_fails() {
     let api = &up.api;
     api.path_storage("mirror", "a", &up.folder().join("mirror"));
     for (name, update) in [("synced", "sync synced --to mirror --wait"), ("bare", "dataset rescan bare")] {
-        let (source, go) = (up.folder().join(name), up.folder().join(format!("{name}.go")));
+        let source = up.folder().join(name);
+        let go = up.folder().join(format!("{name}.go"));
         let write =
             |text| ["a", "b"].map(|file| fs::write(source.join(file), format!("{text} {name} {file}\n")).unwrap());
         fs::create_dir(&source).unwrap();
@@ -66,7 +67,8 @@ fn a_job_sees_one_version_or_fails() {
 #[test]
 fn a_job_runs_where_its_version_is_kept() {
     let up = Up::start(1, &["a", "b"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     api.path_storage("mirror", "b", &up.folder().join("mirror"));
     fs::create_dir(&source).unwrap();
     api.path_dataset("notes", &source);
@@ -81,7 +83,8 @@ fn a_job_runs_where_its_version_is_kept() {
 
 /// An OpenLineage server that refuses its first request.
 fn lineage_server() -> (String, mpsc::Receiver<Value>) {
-    let (listener, (events, received)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (events, received) = mpsc::channel();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().flatten().enumerate() {

@@ -150,7 +150,8 @@ fn fluid_dataload_is_accepted_and_unknown_fields_are_rejected() {
 fn checkpointed_bytes(federation: &Federation, member: &str) -> u64 {
     let count = "import sqlite3, sys; print(sum(bin(b).count('1') for row in sqlite3.connect(sys.argv[1]).execute(\
                  'SELECT parts FROM unfinished') for b in row[0]) << 20)";
-    let (directory, copy) = (federation.member_dir(member), tempfile::tempdir().unwrap());
+    let directory = federation.member_dir(member);
+    let copy = tempfile::tempdir().unwrap();
     // Copy the WAL first, so that pages checkpointed in between are in both files.
     for file in ["cache.db-wal", "cache.db"] {
         let _ = fs::copy(directory.join(file), copy.path().join(file));

@@ -17,7 +17,8 @@ fn far_store(files: usize) -> (Up, MemoryS3, Line) {
 
 fn far_store_of(store: MemoryS3, files: usize) -> (Up, MemoryS3, Line) {
     let up = Up::start(1, &["a"]);
-    let (line, source) = (Line::start(&store.endpoint(), Shape::new(100, 400)), up.folder().join("source"));
+    let line = Line::start(&store.endpoint(), Shape::new(100, 400));
+    let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
     for number in 0..files {
         fs::write(source.join(number.to_string()), number.to_string()).unwrap();

@@ -23,7 +23,8 @@ fn demo_runs_on_any_folder_and_cleans_up() {
     let output =
         Command::new(fluvial_bin()).args(["demo", "--source"]).arg(&source).env("TMPDIR", &temporary).output().unwrap();
 
-    let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}\n{errors}");
     assert!(text.contains("61 files") && text.contains("all the same"), "{text}");
     assert!(text.contains("1 left out") && text.contains("[9/9]") && text.contains("done in"), "{text}");
@@ -44,7 +45,8 @@ fn demo_reports_a_missing_source_folder() {
 #[test]
 fn up_prints_one_line_serves_kubectl_and_recovers_after_a_kill() {
     let mut up = Up::start(3, &["a", "b"]);
-    let (address, kubeconfig) = (up.ready["address"].clone(), up.ready["kubeconfig"].clone());
+    let address = up.ready["address"].clone();
+    let kubeconfig = up.ready["kubeconfig"].clone();
     assert!(address.as_str().is_some_and(|address| address.contains("127.0.0.1:")), "{}", up.ready);
     let clusters = |up: &Up| {
         let mut command = Command::new(fluvial_tests::bed::bed_bin("kubectl"));

@@ -185,7 +185,8 @@ fn migration_within_one_store_uses_server_side_copy() {
 #[test]
 fn the_lowest_of_several_quotas_refuses_a_migration() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("file"), [1; 1000]).unwrap();
     api.path_dataset("set", &source);
@@ -207,7 +208,8 @@ fn the_lowest_of_several_quotas_refuses_a_migration() {
 // Promise: migrations/external-failures
 #[test]
 fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
-    let (has_begun, is_open) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let has_begun = Arc::new(AtomicBool::new(false));
+    let is_open = Arc::new(AtomicBool::new(false));
     let gate = (has_begun.clone(), is_open.clone());
     let store = MemoryS3::start_with_gate(move |request| {
         let (has_begun, is_open) = &gate;
@@ -216,7 +218,8 @@ fn an_export_needs_an_empty_target_and_leaves_the_files_of_other_writers() {
         if writes && !is_open.load(Ordering::Relaxed) { Verdict::Hold } else { Verdict::Pass }
     });
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("ours"), "ours").unwrap();
     api.path_dataset("set", &source);

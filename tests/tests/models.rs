@@ -36,7 +36,8 @@ fn assert_read_all(how: &str, reader: Child) {
     assert!(output.status.success(), "{how}: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let mut numbers = text.split_whitespace().map(|number| number.parse::<u64>().unwrap());
-    let (tensors, bytes) = (numbers.next().unwrap(), numbers.next().unwrap());
+    let tensors = numbers.next().unwrap();
+    let bytes = numbers.next().unwrap();
     assert_eq!(tensors, SHARDS * (SHARD_MIB / 4 + 3) + 2, "{how}");
     assert!(bytes > (SHARDS * SHARD_MIB) << 20, "{how}: {bytes} bytes");
 }
@@ -49,7 +50,8 @@ fn tensors_are_correct_during_and_after_cache_fill() {
     let api = &up.api;
     let originals = up.folder().join("originals");
     fs::create_dir(&originals).unwrap();
-    let (shards, mib) = (SHARDS.to_string(), SHARD_MIB.to_string());
+    let shards = SHARDS.to_string();
+    let mib = SHARD_MIB.to_string();
     let written = python("write.py", &[originals.to_str().unwrap(), &shards, &mib]).output().unwrap();
     assert!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
     let mut sizes = Vec::new();
@@ -111,7 +113,8 @@ fn file_too_large_for_any_tier_still_gets_readahead() {
     let mount = Mounted::new(&federation.api, "set", federation.folder().join("mount"));
     let before = (proxy.requests(), proxy.bytes());
     assert!(fs::read(mount.directory.join("large")).unwrap() == contents);
-    let (requests, bytes) = (proxy.requests() - before.0, proxy.bytes() - before.1);
+    let requests = proxy.requests() - before.0;
+    let bytes = proxy.bytes() - before.1;
     eprintln!("{requests} requests for {bytes} bytes");
     // Sixteen chunks and the tail, some reads before sequential access is detected, and a few repeats.
     assert!(requests <= 40, "{requests} requests: each read went to the source");

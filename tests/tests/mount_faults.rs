@@ -275,7 +275,8 @@ fn memory_of_64_readers(size: u64, capacity: &str) {
             let path = &path;
             scope.spawn(move || {
                 let file = File::open(path).unwrap();
-                let (mut buffer, zeros) = (vec![0; 1 << 20], vec![0; 1 << 20]);
+                let mut buffer = vec![0; 1 << 20];
+                let zeros = vec![0; 1 << 20];
                 for piece in 0..12 {
                     file.read_exact_at(&mut buffer, mark + (piece << 20)).unwrap();
                     let (first, rest) = if piece == 0 { buffer.split_at(8) } else { buffer.split_at(0) };
@@ -398,10 +399,13 @@ fn random_kills_never_give_a_reader_a_wrong_byte() {
     }
     // The disk's power can be cut; half of the files fit, and it is full at times.
     let (mut federation, disk, mount) = mounted_from_a_disk(&minio, 128, "72Mi");
-    let (stop, right) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let right = Arc::new(AtomicU64::new(0));
     let readers: Vec<_> = (0..3)
         .map(|number| {
-            let (stop, right, files) = (stop.clone(), right.clone(), files.clone());
+            let stop = stop.clone();
+            let right = right.clone();
+            let files = files.clone();
             let directory = mount.directory.clone();
             std::thread::spawn(move || verify_for_ever(&directory, &files, seed ^ number, &stop, &right))
         })

@@ -85,7 +85,8 @@ impl Real {
             for entry in fs::read_dir(self.at(&directory)).unwrap() {
                 let entry = entry.unwrap();
                 let path = [&directory[..], &[entry.file_name().into_string().unwrap()]].concat();
-                let (kind, found) = (entry.file_type().unwrap(), entry.metadata().unwrap());
+                let kind = entry.file_type().unwrap();
+                let found = entry.metadata().unwrap();
                 assert_eq!(kind, found.file_type(), "{path:?}: readdir and stat disagree on the file type");
                 let entry = if kind.is_dir() {
                     open.push(path.clone());
@@ -179,9 +180,11 @@ fn compare(kind: HomeKind, cases: u32, length: usize) {
         let mut real = Real { directory: directory.clone(), slots: [const { None }; SLOTS] };
         ended.borrow_mut().push((directory, reference.clone()));
         for (step, op) in ops.iter().enumerate() {
-            let (expected, found) = (reference.apply(op), real.apply(op));
+            let expected = reference.apply(op);
+            let found = real.apply(op);
             prop_assert!(found == expected, "step {step}, {op:?}: {:?}", (found.err(), expected.err()));
-            let (expected, found) = (reference.shown(), real.shown());
+            let expected = reference.shown();
+            let found = real.shown();
             prop_assert!(
                 found == expected,
                 "after step {step}, {op:?}: {:?}, not {:?}",
@@ -201,7 +204,8 @@ fn compare(kind: HomeKind, cases: u32, length: usize) {
     let again = Mounted::new(&up.api, "set", directory);
     for (directory, reference) in ended.into_inner() {
         let real = Real { directory: directory.clone(), slots: [const { None }; SLOTS] };
-        let (expected, found) = (reference.shown(), real.shown());
+        let expected = reference.shown();
+        let found = real.shown();
         assert!(found == expected, "FLUVIAL_SEED={seed}: {directory:?} after a new mount: {:?}", short(&found));
     }
     again.end(&up.api);

@@ -34,7 +34,8 @@ fn restart_agent(federation: &mut Federation) {
 #[test]
 fn no_write_lands_in_the_directory_under_a_mount() {
     let (mut federation, mount) = mounted("ReadWriteMany");
-    let (home, directory) = (federation.folder().join("home"), mount.directory.clone());
+    let home = federation.folder().join("home");
+    let directory = mount.directory.clone();
     let (running, stopped) = mpsc::channel::<()>();
     let file = directory.join("log");
     let writer = std::thread::spawn(move || {

@@ -15,7 +15,8 @@ const BYTES: usize = 1000;
 /// A mount of cached files, of which only the first has been read.
 fn mount_cached_files() -> (Federation, Mounted) {
     let federation = Federation::start(1, &["a"]);
-    let (api, source) = (&federation.api, federation.folder().join("source"));
+    let api = &federation.api;
+    let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
     for number in 0..FILES {
         fs::write(source.join(number.to_string()), tree::bytes(number, BYTES)).unwrap();
@@ -70,7 +71,8 @@ fn cached_files_that_were_written_to_are_fetched_again_when_they_are_opened() {
 #[test]
 fn located_files_survive_eviction_a_new_version_and_a_takeover() {
     let (federation, mount) = mount_cached_files();
-    let (api, source) = (&federation.api, federation.folder().join("source"));
+    let api = &federation.api;
+    let source = federation.folder().join("source");
     let mut open = File::open(mount.directory.join("7")).unwrap();
 
     // The file that a descriptor of the mount process names is in `objects/XX` of the tier.

@@ -102,7 +102,8 @@ fn expected(file: &str) -> BTreeMap<String, String> {
 fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
     let list = expected(include_str!("mount_suites/pjdfstest.txt"));
     with_mount(HomeKind::Folder, |mount, folder| {
-        let (directory, settings) = (mount.join("pjdfstest"), folder.join("pjdfstest.toml"));
+        let directory = mount.join("pjdfstest");
+        let settings = folder.join("pjdfstest.toml");
         fs::create_dir(&directory).unwrap();
         fs::set_permissions(&directory, fs::Permissions::from_mode(0o777)).unwrap();
         let text = "[features]\nposix_fallocate = {}\nrename_ctime = {}\nutimensat = {}\nutime_now = {}\n[settings]\n\
@@ -110,7 +111,9 @@ fn pjdfstest_fails_where_it_is_expected_to_and_nowhere_else() {
                     entries = [[\"nobody\", \"nogroup\"], [\"daemon\", \"daemon\"]]\n";
         fs::write(&settings, text).unwrap();
         let (_, output) = run(Command::new(bed_bin("pjdfstest")).arg("-c").arg(&settings).arg("-p").arg(&directory));
-        let (mut passed, mut failed, mut used) = (0, BTreeSet::new(), BTreeSet::new());
+        let mut passed = 0;
+        let mut failed = BTreeSet::new();
+        let mut used = BTreeSet::new();
         let covers = |pattern: &str, name: &str| match pattern.strip_prefix('*') {
             Some(end) => name.ends_with(end),
             None => name == pattern,

@@ -63,7 +63,8 @@ fn reads_leave_room_for_writes_and_a_failed_write_replaces_nothing() {
     let read = |name: &str| {
         // No version has it, so it is not read from the cache.
         bed.minio.put_object("data", name, &shard);
-        let (file, mut contents) = (File::open(at(name)).unwrap(), vec![0; shard.len()]);
+        let file = File::open(at(name)).unwrap();
+        let mut contents = vec![0; shard.len()];
         file.read_exact_at(&mut contents, 0).unwrap();
         assert!(contents == shard);
         file
@@ -129,7 +130,8 @@ fn an_upload_that_waits_for_the_store_delays_only_its_own_file() {
 fn unchanged_objects_are_read_from_the_cache() {
     let files = [("small", tree::bytes(1, 5000)), ("large", tree::bytes(2, 9 * MIB))];
     let bed = Bed::with(&files.each_ref().map(|(name, contents)| (*name, &contents[..])));
-    let (api, mount) = (&bed.federation.api, bed.mount(&[]));
+    let api = &bed.federation.api;
+    let mount = bed.mount(&[]);
     api.wait_until("cachelocation", "set.m", "/status/phase", |phase| phase == "OnDemand");
     let epoch = || {
         files.iter().for_each(|(name, contents)| assert!(fs::read(mount.directory.join(name)).unwrap() == *contents))
@@ -140,8 +142,10 @@ fn unchanged_objects_are_read_from_the_cache() {
     assert!(bed.proxy.take_bytes() < 5000);
 
     for (name, contents) in &files {
-        let (path, other) = (mount.directory.join(name), tree::bytes(3, contents.len()));
-        let (time, mut file) = (path.metadata().unwrap().modified().unwrap(), File::create(&path).unwrap());
+        let path = mount.directory.join(name);
+        let other = tree::bytes(3, contents.len());
+        let time = path.metadata().unwrap().modified().unwrap();
+        let mut file = File::create(&path).unwrap();
         file.write_all(&other).unwrap();
         file.set_modified(time).unwrap();
         drop(file);

@@ -37,7 +37,8 @@ fn read_from_backend(kind: HomeKind, folder: &Path, minio: Option<&Minio>, path:
     match kind {
         HomeKind::Folder => fs::read(folder.join("home").join(path)).ok(),
         HomeKind::Bucket => {
-            let (minio, key) = (minio.unwrap(), format!("set/{path}"));
+            let minio = minio.unwrap();
+            let key = format!("set/{path}");
             minio.keys("home").contains(&key).then(|| minio.get_object("home", &key))
         }
     }
@@ -239,15 +240,17 @@ fn each_path_belongs_to_its_source() {
     minio.create_bucket("home");
     minio.put_object("home", "x/there", b"there");
     let up = Up::start(1, &["a"]);
-    let (folder, kept) = (up.folder().join("folder"), up.folder().join("kept"));
+    let folder = up.folder().join("folder");
+    let kept = up.folder().join("kept");
     for directory in [&folder, &kept] {
         fs::create_dir(directory).unwrap();
         fs::write(directory.join("there"), "there").unwrap();
     }
     let options = s3_options(&minio);
     let create = ["dataset", "create", "set", "--access-mode", "ReadWriteMany", "--wait", "--mount"];
-    let (one, two, three) =
-        ("s3://home/x=/in/bucket".to_owned(), file_uri(&folder) + "=/in/folder", file_uri(&kept) + "=/kept");
+    let one = "s3://home/x=/in/bucket".to_owned();
+    let two = file_uri(&folder) + "=/in/folder";
+    let three = file_uri(&kept) + "=/kept";
     up.api
         .fluvial_with(&[&create[..], &[one.as_str(), "--mount", &two, "--mount", &three]].concat(), &options)
         .unwrap();
@@ -300,7 +303,8 @@ fn a_killed_process_costs_only_what_was_not_closed(kind: HomeKind) {
         let open = File::options().write(true).create(true).truncate(true).open(at(&format!("open-{round}"))).unwrap();
         open.write_all_at(b"not closed", 0).unwrap();
         // A file whose upload or write is in flight.
-        let (under_way, enough) = (at("under-way"), Arc::new(AtomicBool::new(false)));
+        let under_way = at("under-way");
+        let enough = Arc::new(AtomicBool::new(false));
         let until = enough.clone();
         let writer = std::thread::spawn(move || {
             while !until.load(Ordering::Relaxed) {
@@ -439,7 +443,8 @@ fn writers_survive_an_agent_kill_and_staging_is_bounded() {
 #[test]
 fn mount_that_cannot_start_backs_off_and_recovers() {
     let federation = Federation::start(1, &["a"]);
-    let (api, folder) = (&federation.api, federation.folder());
+    let api = &federation.api;
+    let folder = federation.folder();
     writable_dataset(api, HomeKind::Folder, "ReadWriteMany", folder, None);
     fs::rename(folder.join("home"), folder.join("away")).unwrap();
     let mount = Mounted { directory: folder.join("mounted") };
@@ -485,7 +490,8 @@ fn rejected_writable_mount_suggests_a_fix() {
     let again = Mounted::by(&api, "set", "a", federation.folder().join("two"));
     again.end(&api);
 
-    let (storage, home) = (federation.folder().join("storage"), federation.folder().join("storage/default"));
+    let storage = federation.folder().join("storage");
+    let home = federation.folder().join("storage/default");
     api.path_storage("store", "a", &storage);
     api.begin_migration("copy", "set", "store");
     api.complete("copy");

@@ -36,9 +36,12 @@ struct Readers {
 
 impl Readers {
     fn start(file: &Path, contents: &Arc<Vec<u8>>, count: u64) -> Self {
-        let (stop, rounds) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let rounds = Arc::new(AtomicU64::new(0));
         let thread = |number: u64| {
-            let (stop, rounds, contents) = (stop.clone(), rounds.clone(), contents.clone());
+            let stop = stop.clone();
+            let rounds = rounds.clone();
+            let contents = contents.clone();
             let file = file.to_owned();
             std::thread::spawn(move || {
                 let kept = File::open(&file).unwrap_or_else(|error| panic!("reader {number} opens: {error}"));
@@ -103,7 +106,8 @@ fn mount_matches_its_source_and_unmount_cleans_up() {
     let mount = Mounted::new(api, "set", up.folder().join("mounts/set"));
 
     assert_eq!(tree::difference(&source, &mount.directory), "");
-    let (before, after) = (source.join("empty").metadata().unwrap(), mount.directory.join("empty").metadata().unwrap());
+    let before = source.join("empty").metadata().unwrap();
+    let after = mount.directory.join("empty").metadata().unwrap();
     assert_eq!((before.mtime(), before.mode()), (after.mtime(), after.mode()));
     let inode = |path: &str| mount.directory.join(path).symlink_metadata().unwrap().ino();
     assert_eq!(inode("deep/er"), mount.directory.join("link").metadata().unwrap().ino());
@@ -177,7 +181,8 @@ fn a_source_that_is_changed_in_mid_read_is_an_error_and_never_two_versions() {
     let api = &up.api;
     let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
-    let (before, after) = (vec![b'1'; 40 << 20], vec![b'2'; 40 << 20]);
+    let before = vec![b'1'; 40 << 20];
+    let after = vec![b'2'; 40 << 20];
     fs::write(source.join("overwritten"), &before).unwrap();
     fs::write(source.join("truncated"), &before).unwrap();
     api.path_dataset("set", &source);
@@ -248,7 +253,8 @@ fn a_mount_in_the_foreground_ends_with_its_command() {
 fn failed_mount_reports_why_and_shadows_no_files() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
-    let (source, full) = (up.folder().join("source"), up.folder().join("full"));
+    let source = up.folder().join("source");
+    let full = up.folder().join("full");
     tree::make(&source, 3, 5, 1000);
     api.path_dataset("set", &source);
     fs::create_dir(&full).unwrap();
@@ -454,7 +460,8 @@ fn new_version_appears_atomically_and_open_files_keep_the_old() {
 #[test]
 fn a_new_version_disturbs_no_reader_of_unchanged_files() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     fs::create_dir_all(source.join("train")).unwrap();
     for name in ["read", "unread", "changed"] {
         fs::write(source.join("train").join(name), name).unwrap();
@@ -511,7 +518,8 @@ fn listing_of_the_top_directory_continues_in_its_version() {
 #[test]
 fn mount_of_a_shared_dataset_ends_with_that_dataset() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     tree::make(&source, 1, 3, 100);
     api.path_dataset("set", &source);
     let ann = Api { kubeconfig: up.folder().join("ann") };

@@ -97,7 +97,8 @@ fn three_nodes_fetch_a_cold_dataset_from_the_source_once() {
 
     read_all(&mounted, &files);
 
-    let (given, once) = (proxy.bytes(), total(&files));
+    let given = proxy.bytes();
+    let once = total(&files);
     assert!(given >= once, "{given} of {once}");
     assert!(given <= once + once / 10, "the source served {given} bytes for a dataset of {once} bytes");
     // Each node caches and reports exactly the bytes of the files opened on it.

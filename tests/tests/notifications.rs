@@ -55,8 +55,11 @@ fn bucket_notification_triggers_a_new_version() {
 // Promise: datasets/scan-triggers
 #[test]
 fn a_notification_costs_its_keys_at_the_source_and_at_a_followed_mirror() {
-    let (up, source, target) = (Up::start(1, &["a"]), MemoryS3::start(), MemoryS3::start());
-    let (api, ca_file) = (&up.api, up.folder().join("ca.crt"));
+    let up = Up::start(1, &["a"]);
+    let source = MemoryS3::start();
+    let target = MemoryS3::start();
+    let api = &up.api;
+    let ca_file = up.folder().join("ca.crt");
     let hook = api.fluvial(&["hook", "create", "store", "--ca-file", ca_file.to_str().unwrap()]).unwrap();
     let hook: Value = serde_json::from_str(&hook).unwrap();
     source.generate("data", 1100, |number| format!("set/{number:04}"), b"1");
@@ -103,8 +106,10 @@ fn until_mirrored(up: &Up, path: &str) {
 // Promise: datasets/queues
 #[test]
 fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {
-    let (moto, up) = (Moto::start(), Up::start(1, &["a"]));
-    let (api, queue) = (&up.api, moto.queue_url("events"));
+    let moto = Moto::start();
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let queue = moto.queue_url("events");
     let until_queue = |dataset, text| {
         api.wait_until("dataset", dataset, "/status/conditions", |all| all.to_string().contains::<&str>(text));
     };
@@ -141,7 +146,8 @@ fn two_datasets_share_a_queue_with_late_repeated_and_wrapped_events() {
 
 #[test]
 fn a_quiet_follower_lists_both_ends_without_a_write_to_the_store() {
-    let (up, source) = (Up::start(1, &["a"]), MemoryS3::start());
+    let up = Up::start(1, &["a"]);
+    let source = MemoryS3::start();
     let api = &up.api;
     source.put_object("data", "first", b"1");
     let create = ["dataset", "create", "set", "--mount=s3://data", "--wait"];
@@ -151,7 +157,8 @@ fn a_quiet_follower_lists_both_ends_without_a_write_to_the_store() {
     let quiet = || api.wait_until("datamigrate", "follower", "/status/follow/polls/replacePasses", |it| *it == true);
     // On a machine that stalls, the agent counts as away for a moment.
     wait_for(2 * DEADLINE, "three listings at one revision", || {
-        let (before, mut listings) = (quiet(), 0);
+        let before = quiet();
+        let mut listings = 0;
         source.take_requests();
         wait_for(DEADLINE, "three listings", || {
             listings += source.take_requests().list;

@@ -49,9 +49,11 @@ pub(crate) async fn session(channel: &Channel, instance: &str, features: Vec<Str
 pub(crate) async fn session_reporting(channel: &Channel, report: &AgentReport, position: (u64, u64)) -> Session {
     let (mut epoch, cursor) = position;
     let hello = v1::Hello { epoch, cursor, agent_report: report.to_json().unwrap().into(), ..Default::default() };
-    let ((out, queue), mut heartbeats) = (mpsc::channel(8), tokio::task::JoinSet::new());
+    let (out, queue) = mpsc::channel(8);
+    let mut heartbeats = tokio::task::JoinSet::new();
     heartbeats.spawn(async move {
-        let (mut message, mut every) = (FromAgent::Hello(hello), tokio::time::interval(Duration::from_secs(1)));
+        let mut message = FromAgent::Hello(hello);
+        let mut every = tokio::time::interval(Duration::from_secs(1));
         while out.send(v1::AgentMessage { message: Some(message) }).await.is_ok() {
             every.tick().await;
             message = FromAgent::Heartbeat(v1::Heartbeat::default());
@@ -179,7 +181,8 @@ async fn work_waits_for_the_upgrade_of_a_downgraded_agent_and_can_be_cancelled()
 #[tokio::test(flavor = "multi_thread")]
 async fn work_is_not_passed_on_to_an_old_node() {
     let federation = fleet();
-    let (api, agent) = (&federation.api, channel_of_node(&federation, "n"));
+    let api = &federation.api;
+    let agent = channel_of_node(&federation, "n");
 
     let old = session(&agent, "node", Vec::new(), (0, 0)).await;
     assert_eq!((old.assigned.len(), old.kept.len()), (0, 1));
@@ -194,7 +197,9 @@ async fn work_is_not_passed_on_to_an_old_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_reach_an_agent_through_every_hub_unless_it_is_too_old() {
     let mut federation = Federation::start(2, &["a"]);
-    let (api, out, file) = (federation.api.clone(), federation.folder().join("out"), federation.folder().join("file"));
+    let api = federation.api.clone();
+    let out = federation.folder().join("out");
+    let file = federation.folder().join("file");
     let contents: Vec<u8> = (0..=250).cycle().take(3 << 20).collect();
     fs::create_dir(&out).unwrap();
     fs::write(&file, &contents).unwrap();

@@ -40,7 +40,8 @@ impl World {
         federation.member_arguments = ["--process-user", "root"].map(str::to_owned).into();
         CLUSTERS.iter().for_each(|cluster| federation.add_member(cluster));
         let folder = federation.folder().to_owned();
-        let (source, start_log) = (folder.join("source"), folder.join("begun"));
+        let source = folder.join("source");
+        let start_log = folder.join("begun");
         tree::make(&source, 61, 60, 20_000);
         fs::write(source.join("large"), tree::bytes(62, 12 << 20)).unwrap();
         fs::create_dir(&start_log).unwrap();
@@ -92,7 +93,8 @@ impl World {
 
     /// The operation of this number, with its kind.
     fn operation(&mut self, number: usize) -> (&'static str, Value) {
-        let (name, cluster) = (format!("op-{number}"), CLUSTERS[self.pick(3)]);
+        let name = format!("op-{number}");
+        let cluster = CLUSTERS[self.pick(3)];
         let dataset = json!({ "name": format!("set-{}", number / 5), "namespace": "default" });
         let (kind, spec) = match number % 5 {
             0 => ("DataLoad", json!({ "dataset": dataset })),
@@ -123,7 +125,8 @@ impl World {
 
     /// A dataset for the next operations, and a cluster that holds it.
     fn dataset(&mut self, number: usize) {
-        let (name, cluster) = (format!("set-{number}"), CLUSTERS[self.pick(3)]);
+        let name = format!("set-{number}");
+        let cluster = CLUSTERS[self.pick(3)];
         let mounts = json!([{ "mountPoint": file_uri(&self.source), "name": "all", "path": "/" }]);
         self.apply(&json!({
             "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset",

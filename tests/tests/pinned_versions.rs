@@ -141,14 +141,16 @@ fn a_pinned_mount_keeps_its_inodes_and_turns_to_a_copy() {
 // Promise: mounts/pinned
 #[test]
 fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
-    let (mut fleet, minio) = (Federation::start(1, &["a"]), Minio::start());
+    let mut fleet = Federation::start(1, &["a"]);
+    let minio = Minio::start();
     fleet.member_arguments = vec!["--listen".to_owned(), "127.0.0.1:0".to_owned()];
     fleet.add_member("b");
     fleet
         .api
         .wait_until("cluster", "b", "/status/address", |address| address.as_str().is_some_and(|it| !it.is_empty()));
     fleet.add_node("b", "worker");
-    let (api, folder) = (&fleet.api, fleet.folder());
+    let api = &fleet.api;
+    let folder = fleet.folder();
     minio.create_bucket("mirror");
     // In a Storage, the source is out of the other cluster's reach.
     fs::create_dir(folder.join("local")).unwrap();
@@ -188,7 +190,8 @@ fn a_mirror_serves_a_pinned_version_through_syncs_and_without_the_source() {
 #[test]
 fn a_load_follows_links_and_shows_in_an_on_demand_cache() {
     let up = Up::start(1, &["a", "b"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     write(&source, &["blobs/1", "blobs/2", "blobs/unused", "shared/3"], "12345");
     fs::create_dir(source.join("snapshot")).unwrap();
     let links = [

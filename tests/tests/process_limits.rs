@@ -96,8 +96,8 @@ fn an_open_in_the_mount_of_an_ended_job_does_not_wait() {
     // This keeps the file system alive, as an `open` does that began just before the unmount.
     let inside = File::open(directory).unwrap();
     let open = || {
-        let (path, (sender, ended)) =
-            (format!("/proc/self/fd/{}/blobs/1", inside.as_raw_fd()), std::sync::mpsc::channel());
+        let path = format!("/proc/self/fd/{}/blobs/1", inside.as_raw_fd());
+        let (sender, ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(File::open(path).is_ok()));
         ended.recv_timeout(DEADLINE).expect("the open should not wait")
     };

@@ -79,9 +79,11 @@ fn a_script_runs_where_the_dataset_is_and_leaves_nothing_but_its_log() {
     api.fluvial(&["placement", "create", "here", "--dataset", "tree", "--cluster", "near"]).unwrap();
     api.wait_until("cachelocation", "tree.near", "/status/phase", |phase| phase == "Ready");
 
-    let (script, seen) = (up.folder().join("script"), up.folder().join("seen/data"));
+    let script = up.folder().join("script");
+    let seen = up.folder().join("seen/data");
     fs::write(&script, format!("cd {} && {SUMS}\n", seen.display())).unwrap();
-    let (script, at) = (script.to_str().unwrap(), seen.to_str().unwrap());
+    let script = script.to_str().unwrap();
+    let at = seen.to_str().unwrap();
     let process = ["process", "tree", "--mount-path", at, "--script", script];
     let planned = api.fluvial(&[&process[..], &["--dry-run"]].concat()).unwrap();
     assert!(planned.contains("it would run in near, which has the whole dataset cached"), "{planned}");

@@ -4,7 +4,8 @@ use fluvial_tests::bed::{bed_bin, repo_root, script};
 
 #[track_caller]
 fn pytest(programs: &[&str], arguments: &[&str]) {
-    let (sdk, scratch) = (repo_root().join("sdk/python"), tempfile::tempdir().unwrap());
+    let sdk = repo_root().join("sdk/python");
+    let scratch = tempfile::tempdir().unwrap();
     let status = script(bed_bin("python-sdk"), programs)
         .args(["-m", "pytest", "--quiet", "--tb=short", "--durations=5", "-p", "no:cacheprovider", "--basetemp"])
         .arg(scratch.path().join("tests"))

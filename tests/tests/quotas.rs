@@ -48,14 +48,17 @@ const QUOTA: (&str, &str) = ("quota", "q");
 #[test]
 fn copies_and_restores_stay_within_the_quota() {
     let up = Up::start(1, &["a"]);
-    let (api, disk, sources) = (&up.api, up.folder().join("disk"), ["d", "e"].map(|name| dataset(&up, name)));
+    let api = &up.api;
+    let disk = up.folder().join("disk");
+    let sources = ["d", "e"].map(|name| dataset(&up, name));
     api.path_storage("disk", "a", &disk);
     set_quota(api, &json!({ "storageBytes": "1M", "maxPriority": 5 }));
     run(api, "sync d --to disk --priority 6", 1, "allows at most 5");
 
     // Both wait for one operation, so they are planned together.
     let migration = |name: &str| {
-        let (from, to) = (json!({ "dataset": { "name": name } }), json!({ "storage": { "name": "disk" } }));
+        let from = json!({ "dataset": { "name": name } });
+        let to = json!({ "storage": { "name": "disk" } });
         let after = json!({ "kind": "DataBackup", "name": "saved" });
         let spec = json!({ "from": from, "to": to, "mode": "sync", "priority": 5, "runAfter": after });
         json!({ "apiVersion": "data.fluid.io/v1alpha1", "kind": "DataMigrate", "metadata": { "name": name }, "spec": spec })
@@ -133,7 +136,8 @@ fn caches_stay_within_the_quota() {
 #[test]
 fn text_stays_text_and_oversized_input_names_the_limit() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join("a\u{202e}txt.exe"), "x").unwrap();
     api.path_dataset("d", &source);

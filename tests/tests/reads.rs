@@ -52,7 +52,9 @@ fn follows_http(url: impl Fn(&str) -> String, content: &[u8]) -> String {
     let [length, tag, date] =
         ["content-length", "etag", "last-modified"].map(|name| head.headers()[name].to_str().unwrap());
     assert_eq!(length, LARGE.to_string());
-    let (weak, end, past) = (format!("W/{tag}"), format!("bytes={LARGE}-"), "Sun, 06 Nov 1994 08:49:37 GMT");
+    let weak = format!("W/{tag}");
+    let end = format!("bytes={LARGE}-");
+    let past = "Sun, 06 Nov 1994 08:49:37 GMT";
     let two = ("range", "bytes=0-1");
     for (headers, status, range) in [
         (vec![("range", "bytes=-8")], 206, LARGE - 8..LARGE),
@@ -82,7 +84,8 @@ fn follows_http(url: impl Fn(&str) -> String, content: &[u8]) -> String {
 
 #[test]
 fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
-    let (minio, large) = (Minio::start(), tree::bytes(1, LARGE));
+    let minio = Minio::start();
+    let large = tree::bytes(1, LARGE);
     minio.create_bucket("data");
     for (key, content) in [("large", &large[..]), ("dir/ü +%.txt", b"small"), ("empty", b"")] {
         minio.put_object("data", key, content);
@@ -91,7 +94,8 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
     let api = &up.api;
     api.s3_dataset("set", "data", &minio);
 
-    let (port, mut proxy) = (free_port(), Command::new(bed_bin("kubectl")));
+    let port = free_port();
+    let mut proxy = Command::new(bed_bin("kubectl"));
     proxy.args(["proxy", &format!("--port={port}"), "--kubeconfig"]).arg(&api.kubeconfig);
     let _proxy = Process::start(&mut proxy, &up.folder().join("proxy.log"));
     let cold = Settings::of(api, &["set", "--cluster=a"]);
@@ -148,7 +152,8 @@ fn a_bucket_is_read_from_its_source_and_then_from_a_cache() {
 #[test]
 fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
     let up = Up::start(1, &["a"]);
-    let (folder, wide) = (up.folder().join("source"), up.folder().join("wide"));
+    let folder = up.folder().join("source");
+    let wide = up.folder().join("wide");
     let paths = ["a/x", "a/y/z", "a/y.z", "a-b/c", "a-b-c/d", "a-b.txt", "a.txt", "a0", "ab/c", "b"];
     paths.iter().for_each(|path| write(&folder, path, b"x"));
     fs::create_dir_all(folder.join("a/empty/deeper")).unwrap();
@@ -184,7 +189,8 @@ fn listings_are_in_key_order_for_every_prefix_delimiter_and_page_size() {
 #[test]
 fn keys_have_their_users_permissions_and_are_revoked_with_them() {
     let mut federation = Federation::start(1, &[]);
-    let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
+    let api = federation.api.clone();
+    let folder = federation.folder().to_owned();
     let source = folder.join("allowed/source");
     write(&source, "file", b"content");
     federation.member_arguments = vec![format!("--local={}", folder.join("allowed").display())];
@@ -227,7 +233,8 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
         assert_eq!(request(method, &url, &[]).unwrap().status(), 403);
     }
 
-    let (admin, brief) = (Settings::of(&api, &["shared"]), Settings::of(&api, &["shared", "--ttl=1s"]));
+    let admin = Settings::of(&api, &["shared"]);
+    let brief = Settings::of(&api, &["shared", "--ttl=1s"]);
     api.fluvial(&["dataset", "unshare", "shared", "--with", "ann"]).unwrap();
     api.fluvial(&["user", "revoke", "bob"]).unwrap();
     api.kubectl(&["delete", "usertokens", "--all"]).unwrap();
@@ -253,7 +260,8 @@ fn keys_have_their_users_permissions_and_are_revoked_with_them() {
 #[test]
 fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     let run = |line: &str| api.fluvial(&line.split(' ').collect::<Vec<_>>());
     write(&source, "blobs/a", b"first");
     write(&source, "old", b"moves");
@@ -295,7 +303,8 @@ fn a_version_keeps_its_names_and_etags_when_it_is_copied() {
 #[test]
 fn a_removed_cluster_serves_no_more_reads() {
     let mut federation = Federation::start(1, &[]);
-    let (api, source) = (federation.api.clone(), federation.folder().join("source"));
+    let api = federation.api.clone();
+    let source = federation.folder().join("source");
     write(&source, "file", b"content");
     federation.member_arguments = vec![format!("--s3-listen=127.0.0.1:{}", free_port())];
     federation.add_member("a");
@@ -311,7 +320,8 @@ fn a_removed_cluster_serves_no_more_reads() {
 #[test]
 fn an_agent_scans_no_source_outside_its_local_directory() {
     let mut federation = Federation::start(1, &[]);
-    let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
+    let api = federation.api.clone();
+    let folder = federation.folder().to_owned();
     write(&folder, "allowed/source/file", b"content");
     write(&folder, "outside/file", b"secret");
     federation.member_arguments = vec![format!("--local={}", folder.join("allowed").display())];

@@ -41,7 +41,8 @@ fn describe_command(words: &[&str], page: &mut String) {
         |entry: &str| ["FLUVIAL_KUBECONFIG", "-h, --help", "  help  "].iter().any(|common| entry.contains(common));
     entries.retain(|entry| words.is_empty() || !is_common(entry));
     let usage = entries.join("\n").replace("Options:\n\n", "");
-    let (level, name) = ("#".repeat(words.len().clamp(1, 2) + 1), [&["fluvial"], words].concat().join(" "));
+    let level = "#".repeat(words.len().clamp(1, 2) + 1);
+    let name = [&["fluvial"], words].concat().join(" ");
     writeln!(page, "\n{level} {name}\n\n{}.\n```text\n{usage}\n```", summary.replace('\n', " ").trim_end_matches('.'))
         .unwrap();
     let lists_commands = |heading: &String| {
@@ -105,7 +106,8 @@ fn the_reference_of_kinds_is_current() {
                     `fluvial kubectl explain KIND.FIELD` shows deeper fields, and all of those that come from Fluid or Kubernetes.\n"
         .to_owned();
     for kind in KINDS {
-        let (info, mut schema) = (&kind.info, (kind.schema)().to_value());
+        let info = &kind.info;
+        let mut schema = (kind.schema)().to_value();
         fluvial_model::schema::openapi(&mut schema);
         let scope = if info.scope == Scope::Namespaced { "in a namespace" } else { "fleet-wide" };
         writeln!(page, "\n## {}\n\n`{}`, {scope}. {}", info.kind, info.api_version(), description(&schema)).unwrap();

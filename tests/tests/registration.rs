@@ -77,7 +77,8 @@ fn a_reusable_token_admits_clusters_within_its_limits() {
 
     // Two agents race for the last place.
     let outcomes = std::thread::scope(|scope| {
-        let (fleet, token) = (&fleet, &token);
+        let fleet = &fleet;
+        let token = &token;
         ["edge-a", "edge-b"]
             .map(|name| scope.spawn(move || join(fleet, name, token, name, "1s")))
             .map(|t| t.join().unwrap())
@@ -112,7 +113,9 @@ fn a_service_account_token_proves_its_cluster() {
         claims[claim] = value;
         let file: PathBuf = fleet.folder().join("token");
         fs::write(&file, issuer.token(key, &claims)).unwrap();
-        let (hub, data_dir, cluster) = (fleet.urls[0].clone(), fleet.member_dir(machine), name.map(str::to_owned));
+        let hub = fleet.urls[0].clone();
+        let data_dir = fleet.member_dir(machine);
+        let cluster = name.map(str::to_owned);
         let config = JoinConfig { hub, token: "".into(), data_dir, cluster, node: None };
         let registration =
             Registration { service_account: Some((file, pin)), timeout: Some(DEADLINE), ..Registration::default() };

@@ -139,7 +139,8 @@ async fn a_hub_whose_relay_is_off_refuses_an_agent_that_asks_for_one() {
     let federation = Federation::start_with(1, &["a"], &["--relay-limit=off"]);
     let mut tls = Arc::unwrap_or_clone(CertificateIssuer::of_hub(&federation.hub_dir(1)).unwrap().tls("a").unwrap());
     tls.alpn_protocols = vec![ALPN_SPLICE.to_vec()];
-    let (address, tls) = (federation.urls[0].trim_start_matches("https://"), Arc::new(tls));
+    let address = federation.urls[0].trim_start_matches("https://");
+    let tls = Arc::new(tls);
     // A hub that is still starting refuses for another reason.
     wait_for_async(DEADLINE, "the hub's refusal", async || {
         let hub = Box::pin(fluvial_hub::peers::dial(address, tls.clone())).await.unwrap();

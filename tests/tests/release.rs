@@ -59,7 +59,8 @@ fn assert_one_version(environment: &Path, files: &Path) {
 #[test]
 fn released_binary_runs_the_demo_without_rust() {
     let folder = tempfile::tempdir().unwrap();
-    let (program, files) = (folder.path().join("fluvial"), folder.path().join("files"));
+    let program = folder.path().join("fluvial");
+    let files = folder.path().join("files");
     fs::create_dir(&files).unwrap();
     fs::write(files.join("unrelated"), "").unwrap();
     // Much of a debug build is symbols.

@@ -34,12 +34,14 @@ fn data_keeps_to_its_region_and_waits_where_a_grant_is_narrowed() {
     const OUTSIDE: &str = "select kind || ' ' || coalesce(storage, repository) from outside_grants order by 1";
     const PAUSED: &str =
         "select name from operations where phase = 'Paused' and message like '%AccessGrants: default%'";
-    let (mut fleet, minio) = (Federation::start_with_init_arguments(1, &[], &["--separate-teams"]), Minio::start());
+    let mut fleet = Federation::start_with_init_arguments(1, &[], &["--separate-teams"]);
+    let minio = Minio::start();
     for name in ["abroad", "berlin", "paris"] {
         fleet.add_member(name);
         fleet.api.wait_until("cluster", name, "/status/state", |state| state == "Ready");
     }
-    let (admin, folder) = (&fleet.api, fleet.folder());
+    let admin = &fleet.api;
+    let folder = fleet.folder();
     let label = |object: &str, label: &str| admin.kubectl(&["label", "--overwrite", object, label]).unwrap();
     let user = &Api { kubeconfig: folder.join("ann.kubeconfig") };
     run(admin, &format!("user create ann -f {}", user.kubeconfig.display()));

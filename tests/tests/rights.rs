@@ -268,7 +268,8 @@ fn a_root_opens_only_versions_of_its_own_dataset() {
 #[test]
 fn a_restore_takes_only_snapshots_of_namespaces_where_its_creator_may_restore() {
     let up = Up::start(1, &["a"]);
-    let (admin, folder) = (&up.api, up.folder());
+    let admin = &up.api;
+    let folder = up.folder();
     let run = |who: &Api, line: &str| who.fluvial(&line.split(' ').collect::<Vec<_>>());
     std::fs::create_dir(folder.join("source")).unwrap();
     std::fs::write(folder.join("source/word"), "secret").unwrap();

@@ -33,7 +33,8 @@ fn the_commands_of_the_units_run_a_fleet_and_save_its_snapshot() {
         shell.arg("-c").arg(format!("exec {line}")).env("CREDENTIALS_DIRECTORY", folder).env("OPTIONS", "");
         shell
     };
-    let (api, listen) = (Api { kubeconfig: folder.join("kubeconfig") }, format!("127.0.0.1:{}", free_port()));
+    let api = Api { kubeconfig: folder.join("kubeconfig") };
+    let listen = format!("127.0.0.1:{}", free_port());
     let init =
         ["hub", "init", "--data-dir", &path("fluvial-hub"), "--listen", &listen, "--kubeconfig", &path("kubeconfig")];
     api.fluvial(&init).unwrap();

@@ -93,7 +93,8 @@ fn environment(machine: &str) -> Vec<(String, String)> {
 impl Bed {
     /// The dataset has a file of each size, in this order.
     fn start(nodes: &[&str], sizes: impl Iterator<Item = usize>) -> Self {
-        let (source, gate) = (MemoryS3::start(), Arc::new(Mutex::new(Gate::default())));
+        let source = MemoryS3::start();
+        let gate = Arc::new(Mutex::new(Gate::default()));
         let judge = gate.clone();
         let target = MemoryS3::start_with_gate(move |request| judge.lock().unwrap().judge(request));
         let file = |(number, size)| (format!("files/{number:04}"), tree::bytes(number, size));
@@ -109,7 +110,9 @@ impl Bed {
             .wait_until("cluster", AGENT, "/status/address", |at| at.as_str().is_some_and(|at| !at.is_empty()));
         let mut bed = Self { federation, source, target, gate, files };
         nodes.iter().for_each(|node| bed.add_node(node));
-        let (from, to, region) = (bed.source.endpoint(), bed.target.endpoint(), MemoryS3::REGION);
+        let from = bed.source.endpoint();
+        let to = bed.target.endpoint();
+        let region = MemoryS3::REGION;
         bed.run(&format!(
             "dataset create set --mount s3://source --option endpoint={from} --option region={region} \
              --secret-option access_key_id=reader --secret-option secret_access_key={SECRET} --wait"

@@ -30,7 +30,8 @@ fn run(api: &Api, code: i32, line: &str) -> String {
 #[test]
 fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
     let mut federation = Federation::start(1, &["b"]);
-    let (api, folder) = (&federation.api.clone(), federation.folder().join("allowed"));
+    let api = &federation.api.clone();
+    let folder = federation.folder().join("allowed");
     let top = folder.to_str().unwrap();
     write(&folder, &["in/blobs/1", "in/rev/.git/HEAD", "in/rev/a.tmp", "in/more/b", "in/more/b.tmp", "../private"]);
     write(&folder, &["expected/model", "expected/sub/b"]);
@@ -84,7 +85,8 @@ fn a_filtered_snapshot_is_the_same_in_mounts_backups_and_relayed_copies() {
 #[test]
 fn mistakes_are_named_and_diff_says_what_it_compared() {
     let up = Up::start(1, &["a"]);
-    let (api, top) = (&up.api, up.folder().display());
+    let api = &up.api;
+    let top = up.folder().display();
     write(up.folder(), &["source/a", "source/b.tmp"]);
     let says = |code, line: &str, expected: &str| {
         let text = run(api, code, line);

@@ -203,7 +203,8 @@ fn duckdb(export: &Path, sql: &str) -> Value {
 #[test]
 fn duckdb_reads_an_export_with_its_callers_rows() {
     let catalog = Catalog::start();
-    let (storage, ann) = (catalog.fleet.folder().join("lake"), &catalog.ann);
+    let storage = catalog.fleet.folder().join("lake");
+    let ann = &catalog.ann;
     fs::create_dir(&storage).unwrap();
     catalog.admin(&format!("storage create lake --cluster a --uri {}", storage.display()));
     fs::remove_file(catalog.fleet.folder().join("photos/a.jpg")).unwrap();
@@ -241,7 +242,8 @@ fn duckdb_reads_an_export_with_its_callers_rows() {
 
 #[test]
 fn the_catalog_is_exported_to_a_bucket() {
-    let (catalog, minio) = (Catalog::start(), Minio::start());
+    let catalog = Catalog::start();
+    let minio = Minio::start();
     minio.create_bucket("lake");
     let mut create = catalog.fleet.api.command();
     create.args(["storage", "create", "lake", "--cluster=a", "--uri=s3://lake/p"]);

@@ -76,7 +76,9 @@ fn small_dataset(api: &Api, folder: &Path) -> PathBuf {
 #[test]
 fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/train"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/train");
     run(api, "sync d --to one --path train --wait", 0, "verified 10 file");
     assert_eq!((tree::difference(&source, &mirror), states(api)), (String::new(), vec!["one mirror Ready".into()]));
     run(api, "dataset rescan d", 0, "nothing changed");
@@ -114,7 +116,8 @@ fn sync_plans_limits_deletions_and_leaves_other_files_alone() {
 #[test]
 fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     let home = || PathBuf::from(api.home("d", "one").trim_start_matches("file://"));
     run(api, "migrate d --to one --wait", 0, "complete and verified");
     run(api, "migrate d --to one --dry-run", 0, "already has this version");
@@ -142,8 +145,10 @@ fn migration_looks_at_the_source_and_keeps_a_copy_that_had_far_more() {
 // Promise: sync/states
 #[test]
 fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     minio.create_bucket("data");
     api.s3_storage("cloud", "a", "data", &minio);
     let deep = vec!["x".repeat(250); 4].join("/");
@@ -174,7 +179,8 @@ fn a_bad_file_is_reported_and_costs_nothing_of_what_was_copied() {
 #[test]
 fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     (0..40).for_each(|n| std::os::unix::fs::symlink("/etc", source.join(format!("link-{n}"))).unwrap());
     run(
         api,
@@ -196,7 +202,9 @@ fn what_was_left_out_is_counted_in_every_result_and_listed_whole() {
 #[test]
 fn verify_names_damage_and_repairs_copies_from_each_other() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("two/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("two/d");
     run(api, "verify d", 1, "no copy");
     run(api, "migrate d --to one --wait", 0, "");
     run(api, "sync d --to two --wait", 0, "");
@@ -235,7 +243,9 @@ fn verify_names_damage_and_repairs_copies_from_each_other() {
 #[test]
 fn follower_watches_its_folder_shows_its_lag_and_ends_with_a_cutover_under_a_mount() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     let mounted = Mounted::new(api, "d", up.folder().join("mounted"));
     run(api, "sync d --to one --follow --interval 1h --name follower --wait", 0, "Following");
     fs::create_dir_all(source.join("made/below")).unwrap();
@@ -286,7 +296,8 @@ fn sync_and_repair_work_over_a_relay() {
         federation.add_member(name);
         federation.api.wait_until("cluster", name, "/status/state", |state| state == "Ready");
     }
-    let (api, folder) = (&federation.api, federation.folder());
+    let api = &federation.api;
+    let folder = federation.folder();
     api.path_storage("here", "a", &folder.join("source"));
     api.path_storage("there", "b", &folder.join("there"));
     let source = small_dataset(api, folder);

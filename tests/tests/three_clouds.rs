@@ -47,7 +47,8 @@ struct Store {
 impl Store {
     /// A proxy for `endpoint`. `forward` decides on requests that are no downloads and meet no fault.
     fn new(endpoint: &str, forward: impl Fn(&ProxiedRequest) -> Act + Send + Sync + 'static) -> Self {
-        let (port, traffic) = (url::Url::parse(endpoint).unwrap().port().unwrap(), Arc::<Mutex<Traffic>>::default());
+        let port = url::Url::parse(endpoint).unwrap().port().unwrap();
+        let traffic = Arc::<Mutex<Traffic>>::default();
         let shared = traffic.clone();
         let proxy = Proxy::start(port, move |asked| {
             let mut traffic = shared.lock().unwrap();
@@ -65,7 +66,8 @@ impl Store {
                 return forward(asked);
             }
             // The claim is read again when the copy is described.
-            let (shared, is_data) = (shared.clone(), !asked.target.contains(".fluvial-versions"));
+            let shared = shared.clone();
+            let is_data = !asked.target.contains(".fluvial-versions");
             Act::EditAnswer(Box::new(move |line| {
                 if is_data && let Some(length) = line.to_ascii_lowercase().strip_prefix("content-length: ") {
                     shared.lock().unwrap().downloaded += length.parse::<usize>().unwrap();
@@ -106,7 +108,9 @@ fn run(fleet: &Federation, line: &str) {
 
 #[test]
 fn s3_to_gcs_to_azure_without_keys_reads_each_byte_once_despite_outages_and_kills() {
-    let (minio, azurite, tokens) = (Minio::start(), Azurite::start(), Tokens::start(TOKEN_LIFE));
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let tokens = Tokens::start(TOKEN_LIFE);
     tokens.state().keys = Some((minio.access_key.clone(), minio.secret_key.clone()));
     let large = tree::bytes(1, LARGE);
     minio.create_bucket("raw");
@@ -144,7 +148,8 @@ fn s3_to_gcs_to_azure_without_keys_reads_each_byte_once_despite_outages_and_kill
     // At the first kill the agent is waiting for its source. At the second it holds parts in memory for the target.
     for (name, from, to, streams) in [("gcs", &s3, &gcs, "--parallelism 1"), ("azure", &gcs, &azure, "")] {
         let holds_parts = streams.is_empty();
-        (to.traffic().refuses_parts, from.traffic().refuses_ranges) = (holds_parts, !holds_parts);
+        to.traffic().refuses_parts = holds_parts;
+        from.traffic().refuses_ranges = !holds_parts;
         run(&fleet, &format!("migrate data --to {name} --name {name} --mode move {streams}"));
         wait_for(DEADLINE * 2, "the middle of the large file", || {
             let status = fleet.api.get("datamigrate", name).unwrap_or_default()["status"].take();
@@ -154,13 +159,15 @@ fn s3_to_gcs_to_azure_without_keys_reads_each_byte_once_despite_outages_and_kill
             (is_stuck && (is_settled || !holds_parts)).then_some(()).ok_or(status)
         });
         fleet.kill_member("cloud");
-        (to.traffic().refuses_parts, from.traffic().refuses_ranges) = (false, false);
+        to.traffic().refuses_parts = false;
+        from.traffic().refuses_ranges = false;
         fleet.run_member("cloud");
         fleet.api.complete(name);
         assert_eq!(spooled(&fleet.member_dir("cloud")), 0);
 
         let planned = fleet.api.get("datamigrate", name).unwrap()["status"]["plan"]["bytes"].as_u64().unwrap() as usize;
-        let (from, to) = (from.traffic(), to.traffic());
+        let from = from.traffic();
+        let to = to.traffic();
         assert!(to.outage.is_some());
         assert_eq!((planned, to.downloaded), (TOTAL, 0), "{name}: planned bytes, and bytes read back");
         assert!((TOTAL..TOTAL + SMALL_FILES * SMALL).contains(&from.downloaded), "{name}: read {}", from.downloaded);

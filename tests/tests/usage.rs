@@ -70,7 +70,9 @@ fn every_way_of_reading_counts_and_copies_do_not() {
     request("HEAD", &s3.url("HEAD", "set/file"), &[]).unwrap();
     s3.open("set/file", false).unwrap().unwrap();
     let mut table = s3.clone();
-    (table.0["locations"], table.0["opens"], table.0["bytesRead"]) = (json!(true), json!(10), json!(100));
+    table.0["locations"] = json!(true);
+    table.0["opens"] = json!(10);
+    table.0["bytesRead"] = json!(100);
     table.open("set/", false).unwrap().unwrap();
     until_read(api, "set", 13, 2 * SIZE + 107);
 
@@ -96,7 +98,8 @@ fn every_way_of_reading_counts_and_copies_do_not() {
 #[test]
 fn reads_count_once_across_nodes_crashes_and_wrong_clocks() {
     let mut federation = Federation::start(1, &[]);
-    let (api, clock) = (&federation.api.clone(), Clock::new(federation.folder(), "agents"));
+    let api = &federation.api.clone();
+    let clock = Clock::new(federation.folder(), "agents");
     federation.agent_environment = clock.environment();
     federation.member_arguments = vec![format!("--listen=127.0.0.1:{}", fluvial_tests::bed::free_port())];
     federation.add_member("a");
@@ -210,7 +213,8 @@ fn a_placement_stays_expired_until_its_spec_changes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unused_placement_expires_when_idle() {
     let mut federation = Federation::start(1, &[]);
-    let (api, folder) = (&federation.api.clone(), federation.folder().to_owned());
+    let api = &federation.api.clone();
+    let folder = federation.folder().to_owned();
     federation.member_arguments = vec![format!("--csi-endpoint=unix://{}", folder.join("csi.sock").display())];
     federation.add_member("a");
     let place = |name: &str| {
@@ -219,7 +223,8 @@ async fn only_an_unused_placement_expires_when_idle() {
     };
     place("pod");
     let mut node = crate::volumes::driver(folder.join("csi.sock")).await;
-    let (volume_id, staging_target_path) = ("default/pod".to_owned(), folder.join("staged").display().to_string());
+    let volume_id = "default/pod".to_owned();
+    let staging_target_path = folder.join("staged").display().to_string();
     let capability =
         VolumeCapability { access_type: Some(AccessType::Mount(MountVolume::default())), access_mode: None };
     let stage = NodeStageVolumeRequest {

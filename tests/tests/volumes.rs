@@ -43,7 +43,8 @@ const SKIPPED: [(&str, &str); 3] = [
 /// Starts a cluster that caches the dataset `set` (one `file` in `source`), and returns its CSI socket.
 fn start(contents: &[u8]) -> (Federation, PathBuf) {
     let mut federation = Federation::start(1, &[]);
-    let (socket, source) = (federation.folder().join("csi.sock"), federation.folder().join("source"));
+    let socket = federation.folder().join("csi.sock");
+    let source = federation.folder().join("source");
     federation.member_arguments = vec![format!("--csi-endpoint=unix://{}", socket.display())];
     federation.add_member("a");
     fs::create_dir(&source).unwrap();
@@ -58,7 +59,8 @@ fn start(contents: &[u8]) -> (Federation, PathBuf) {
 fn csi_sanity_finds_nothing_wrong_with_the_driver() {
     let (federation, socket) = start(b"x");
     let path = |name: &str| federation.folder().join(name).display().to_string();
-    let (parameters, report) = (path("parameters.yaml"), path("report.json"));
+    let parameters = path("parameters.yaml");
+    let report = path("report.json");
     fs::write(&parameters, "dataset: default/set\n").unwrap();
 
     let run = Command::new(bed_bin("csi-sanity"))
@@ -102,7 +104,8 @@ async fn a_volume_outlives_its_mount_process_and_its_placement() {
     let contents = tree::bytes(1, 5 << 20);
     let (federation, socket) = start(&contents);
     let folder = federation.folder();
-    let (staged, target) = (folder.join("staged"), folder.join("pods/one/mount"));
+    let staged = folder.join("staged");
+    let target = folder.join("pods/one/mount");
     let mut node = driver(socket).await;
     let volume = |id: &str| NodeStageVolumeRequest {
         volume_id: id.to_owned(),
@@ -214,7 +217,9 @@ async fn writable_volume_survives_source_changes_and_mount_process_restarts() {
         };
         node.node_publish_volume(publish).await.unwrap();
     }
-    let (reader, writer, other) = (target("reader"), target("writer"), target("other"));
+    let reader = target("reader");
+    let writer = target("writer");
+    let other = target("other");
     as_nobody(&format!("mkdir {writer}/run && echo one > {writer}/run/result"));
     assert_eq!(minio.get_object("home", "set/run/result"), b"one\n");
     assert_eq!(as_nobody(&format!("cat {other}/run/result {reader}/first")), "one\nfirst");

@@ -129,8 +129,11 @@ impl Acceptor {
         let Some(unauthenticated_slot) = self.unauthenticated.enter(address.ip()) else {
             return debug!(%address, "too many unauthenticated connections from this address");
         };
-        let (authenticator, handler) = (self.authenticator.clone(), self.handler.clone());
-        let (handshakes, ending, tasks) = (self.handshakes.clone(), self.ending.clone(), self.tasks.clone());
+        let authenticator = self.authenticator.clone();
+        let handler = self.handler.clone();
+        let handshakes = self.handshakes.clone();
+        let ending = self.ending.clone();
+        let tasks = self.tasks.clone();
         self.tasks.spawn(async move {
             let _permit = permit;
             let stream = tokio::select! {

@@ -69,8 +69,8 @@ async fn purpose(stream: &mut TlsStream<Stream>) -> io::Result<String> {
 async fn forward(stream: Box<TlsStream<Stream>>, inside: DuplexStream) -> &'static str {
     let (from_peer, mut to_peer) = tokio::io::split(stream);
     let (from_inside, mut to_inside) = tokio::io::split(inside);
-    let (mut from_peer, mut from_inside) =
-        (BufReader::with_capacity(BUFFER, from_peer), BufReader::with_capacity(BUFFER, from_inside));
+    let mut from_peer = BufReader::with_capacity(BUFFER, from_peer);
+    let mut from_inside = BufReader::with_capacity(BUFFER, from_inside);
     tokio::select! {
         _ = tokio::io::copy_buf(&mut from_peer, &mut to_inside) => "closed by the peer",
         _ = tokio::io::copy_buf(&mut from_inside, &mut to_peer) => "it is no longer needed",

@@ -75,7 +75,8 @@ impl UnauthenticatedConnections {
             oldest.cancel();
         }
         inner.last += 1;
-        let (number, displaced) = (inner.last, CancellationToken::new());
+        let number = inner.last;
+        let displaced = CancellationToken::new();
         inner.present.insert(number, displaced.clone());
         Some(UnauthenticatedSlot { all: self.clone(), number, address, permits, displaced })
     }

@@ -77,7 +77,8 @@ async fn perform(show: &mut Show, client: Client, endpoint: &Endpoint, source: &
 
     show.step("source and target are compared byte by byte, independently of Fluvial")?;
     let home = home(&client).await?;
-    let (folder, from) = (endpoint.folder(&home.uri)?, source.to_owned());
+    let folder = endpoint.folder(&home.uri)?;
+    let from = source.to_owned();
     let same =
         fluvial_runtime::spawn_blocking(move || compare::folders(&from, &folder)).await.context("comparing")??;
     show.done(&format!("{} files, {}, all the same", same.files, output::bytes(same.bytes)))?;

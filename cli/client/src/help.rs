@@ -101,7 +101,8 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
     let unknown =
         [ContextKind::InvalidSubcommand, ContextKind::InvalidArg].into_iter().find_map(|kind| error.get(kind));
     let Some(ContextValue::String(word)) = unknown.cloned() else { return error };
-    let (mut parent, mut path) = (root, String::new());
+    let mut parent = root;
+    let mut path = String::new();
     for before in words.iter().skip(1).take_while(|before| **before != *word) {
         if let Some(command) = parent.find_subcommand(before) {
             parent = command;
@@ -117,7 +118,8 @@ pub fn with_tips(mut error: Error, root: &Command, words: &[OsString]) -> Error 
         }
         return error;
     }
-    let (meant, similar) = (meant(root, &path, &word), error.remove(ContextKind::SuggestedSubcommand));
+    let meant = meant(root, &path, &word);
+    let similar = error.remove(ContextKind::SuggestedSubcommand);
     if !meant.is_empty() {
         let tip = format!("try 'fluvial {}'", meant.join("' or 'fluvial "));
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));

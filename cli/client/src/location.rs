@@ -34,7 +34,8 @@ pub(crate) fn refuse_mistyped(text: &str) -> Result<()> {
     if first.is_empty() || Path::new(text).exists() {
         return Ok(());
     }
-    let (shown, below) = (redacted(text), redacted(rest.trim_start_matches([':', '/'])));
+    let shown = redacted(text);
+    let below = redacted(rest.trim_start_matches([':', '/']));
     match backends::find(&first.to_ascii_lowercase()) {
         Some(_) if rest.starts_with(':') || rest.starts_with("//") => {
             let root = if first == "file" { "/" } else { "" };

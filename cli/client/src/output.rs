@@ -201,7 +201,8 @@ mod tests {
     #[test]
     fn escaped_json_and_yaml_keep_their_values() {
         let value = json!({ "k\u{202e}": ["a\u{202e}b", "two\nlines\u{2066}\n", "\u{1b}\u{9b}\u{7f}\r\u{2028}"] });
-        let (json, yaml) = (plain_lines(&value.to_string()), yaml(&value).unwrap());
+        let json = plain_lines(&value.to_string());
+        let yaml = yaml(&value).unwrap();
         assert!(json.is_ascii() && yaml.is_ascii(), "{json} {yaml}");
         assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value);
         assert_eq!(serde_yaml_ng::from_str::<Value>(&yaml).unwrap(), value);

@@ -99,7 +99,8 @@ pub(crate) struct WaitReason {
 impl WaitReason {
     pub(crate) fn new() -> Self {
         let now = Instant::now();
-        let (current, printed) = (String::new(), String::new());
+        let current = String::new();
+        let printed = String::new();
         Self { current, changed_at: now, printed, printed_at: now, silence: LINE_INTERVAL, interval: LINE_INTERVAL }
     }
 
@@ -152,7 +153,8 @@ impl Wait {
         let (None, Some((all, name)), Some(version)) = (&self.changes, path.rsplit_once('/'), version) else { return };
         let only = format!("metadata.name={name}");
         let query = [("watch", "true"), ("resourceVersion", version), ("fieldSelector", only.as_str())];
-        let (client, path) = (client.clone(), client::with_query(all, query));
+        let client = client.clone();
+        let path = client::with_query(all, query);
         let events = async move {
             let answer = client::open(&client, Call { method: Method::GET, path: &path, content: None, accept: JSON });
             stream::unfold(answer.await.ok(), |answer| async move {

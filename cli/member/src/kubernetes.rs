@@ -99,11 +99,13 @@ impl Options {
                  call"
             );
         }
-        let (way, profile) = (self.webhook_address.map(webhook::WebhookEndpoint::Address), self.webhook_profile);
+        let way = self.webhook_address.map(webhook::WebhookEndpoint::Address);
+        let profile = self.webhook_profile;
         let webhook = self.webhook.map(|listen| webhook::Config { listen, way, profile });
         let api_server = self.cluster_kubeconfig.map_or(ApiServer::InCluster, ApiServer::Kubeconfig);
         let service = if self.adopt { Service::Fluids } else { Service::Ours };
-        let (installed, sidecar_image) = (self.installed, self.sidecar_image);
+        let installed = self.installed;
+        let sidecar_image = self.sidecar_image;
         let chart_settings = self.pod_settings.unwrap_or_default();
         let pods = engines::PodSettings {
             env: chart_settings.env(),

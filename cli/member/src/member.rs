@@ -223,7 +223,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command, build_sbom: ima
             s3,
             kubernetes,
         } => {
-            let (labels, staging_bytes) = (node_labels.into_iter().collect(), Some(staging));
+            let labels = node_labels.into_iter().collect();
+            let staging_bytes = Some(staging);
             let kubernetes = kubernetes.platform()?;
             if let Some(platform) = &kubernetes {
                 // Joining may wait days for approval. Listen for signals meanwhile, because the first process of a

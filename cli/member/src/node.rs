@@ -172,14 +172,16 @@ async fn list(kubeconfig: Option<PathBuf>, cluster: Option<String>, form: output
         }
         None => client::get(&client, &objects::path(&Cluster::INFO, "", None), client::JSON).await?["items"].take(),
     };
-    let (mut items, mut rows) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut rows = Vec::new();
     for object in found.as_array().into_iter().flatten() {
         let cluster: Cluster = objects::decode(object)?;
         let name = cluster.metadata.name.as_str();
         let state = object["status"]["state"].as_str().unwrap_or(cluster.state().as_str());
         for node in cluster.status.iter().flat_map(|status| &status.nodes) {
             let mut item = json!(node);
-            (item["cluster"], item["clusterState"]) = (json!(name), json!(state));
+            item["cluster"] = json!(name);
+            item["clusterState"] = json!(state);
             items.push(item);
             let cached = output::bytes(node.media.iter().map(|medium| medium.cached_bytes).sum());
             let capacity = output::bytes(node.media.iter().map(|medium| medium.capacity_bytes).sum());
@@ -279,7 +281,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
     match command {
         Command::Join { hub, token, data_dir, node_name, cluster } => {
             let shown = data_dir.display().to_string();
-            let (token, node) = (SecretString::from(token), Some(node_name.clone()));
+            let token = SecretString::from(token);
+            let node = Some(node_name.clone());
             let joined = fluvial_member_agent::join(JoinConfig { hub, token, data_dir, cluster, node }).await?;
             eprintln!(
                 "node \"{node_name}\" of cluster \"{}\" has joined; start it: fluvial node run --data-dir {shown}",
@@ -314,7 +317,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             let labels = node_labels.into_iter().collect();
             let mut rest = AgentConfig { hubs, in_pod, metrics: metrics.config(), ..volumes.config()? };
             if let Some(host) = engine_pods_host {
-                (rest.engines.launcher, rest.engines.host) = (Launcher::Pods, Some(host.to_string()));
+                rest.engines.launcher = Launcher::Pods;
+                rest.engines.host = Some(host.to_string());
             }
             serve(AgentConfig { data_dir, tiers, memory, labels, listen, advertise, ..rest }).await
         }
@@ -335,7 +339,8 @@ async fn dispatch(kubeconfig: Option<PathBuf>, command: Command) -> Result<()> {
             if !joins(&pod, shutdown_signal()?).await? {
                 return Ok(());
             }
-            let (listen, advertise) = (Some(listen), Some(advertise));
+            let listen = Some(listen);
+            let advertise = Some(advertise);
             let claims = Some(Claims { folder, given: give.into_iter().collect(), is_writable: writable });
             // An exporter only serves its claims to other agents, so it needs no cache.
             let exporter = AgentConfig { claims, pod: Some(pod), without_cache: true, ..AgentConfig::default() };

@@ -309,7 +309,8 @@ fn the_guide_goes_back_from_a_damaged_source() {
 // Promise: sync/abandoned-changes
 #[test]
 fn the_guide_moves_a_bucket_to_another_server() {
-    let (old, new) = (Minio::start(), Minio::start());
+    let old = Minio::start();
+    let new = Minio::start();
     old.create_bucket("photos");
     new.create_bucket("photos-new");
     old.put_object("photos", "2026/cat.jpg", b"cat");

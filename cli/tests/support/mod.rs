@@ -61,7 +61,8 @@ pub fn stdout_of(output: Output) -> Result<String, String> {
 /// The first hub and the kubeconfig that reaches it.
 pub fn first_hub(folder: &Path) -> (Hub, PathBuf) {
     let listen: SocketAddr = ([127, 0, 0, 1], free_port()).into();
-    let (data_dir, kubeconfig) = (folder.join("hub-1"), folder.join("kubeconfig"));
+    let data_dir = folder.join("hub-1");
+    let kubeconfig = folder.join("kubeconfig");
     let init = fluvial()
         .args(["hub", "init", "--listen", &listen.to_string(), "--data-dir"])
         .arg(&data_dir)

@@ -47,7 +47,8 @@ pub(crate) fn move_all(directory: &Path, put: &dyn Fn(&[Vec<u8>]) -> io::Result<
         if name.len() != 2 || u8::from_str_radix(&name, 16).is_err() {
             continue;
         }
-        let (mut batch, mut files) = (Batch::default(), Vec::new());
+        let mut batch = Batch::default();
+        let mut files = Vec::new();
         let mut commit = |blocks: &[Vec<u8>], files: &mut Vec<PathBuf>| {
             put(blocks)?;
             moved += files.len();

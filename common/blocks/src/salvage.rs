@@ -20,8 +20,10 @@ pub(crate) fn is_damage(error: &rusqlite::Error) -> bool {
 pub(crate) fn copy(damaged: &Connection, put: &dyn Fn(&[Vec<u8>]) -> Result<()>) -> Result<usize> {
     // SQLite then tolerates a file that is shorter than its header says, and errors in the schema of other tables.
     let _ = damaged.execute_batch("PRAGMA writable_schema = ON");
-    let (mut batch, mut count) = (Batch::default(), 0);
-    let (mut after, mut failures) = (0_i64, 0);
+    let mut batch = Batch::default();
+    let mut count = 0;
+    let mut after = 0_i64;
+    let mut failures = 0;
     loop {
         match next_row(damaged, after) {
             Ok(None) => break,

@@ -15,8 +15,10 @@ pub async fn disk(path: &Path) -> Option<Disk> {
     let found = tokio::task::spawn_blocking(move || nix::sys::statvfs::statvfs(&owned));
     let found = tokio::time::timeout(DISK_TIMEOUT, found).await.ok()?.ok()?.ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-    let (available_bytes, size_bytes) = (bytes(found.blocks_available()), bytes(found.blocks()));
-    let (available_inodes, inodes) = (found.files_available(), found.files());
+    let available_bytes = bytes(found.blocks_available());
+    let size_bytes = bytes(found.blocks());
+    let available_inodes = found.files_available();
+    let inodes = found.files();
     Some(Disk { path: path.display().to_string(), available_bytes, size_bytes, available_inodes, inodes })
 }
 

@@ -61,7 +61,8 @@ impl Trace {
 
     /// Starts a span as a child of the operation's span.
     pub fn span(self, name: &str) -> Span {
-        let (id, parent) = (rand::random(), Some(self.operation_span()));
+        let id = rand::random();
+        let parent = Some(self.operation_span());
         Span { trace: self, id, parent, name: name.to_owned(), start: Timestamp::now(), attributes: Vec::new() }
     }
 
@@ -177,9 +178,11 @@ pub async fn finish(command: &str, start: Timestamp, error: Option<&str>) {
 }
 
 async fn export(request: reqwest::RequestBuilder, resource: Value, mut queue: mpsc::Receiver<Message>) {
-    let (mut messages, mut is_failing) = (Vec::new(), false);
+    let mut messages = Vec::new();
+    let mut is_failing = false;
     while queue.recv_many(&mut messages, BATCH).await > 0 {
-        let (mut spans, mut waiting) = (Vec::new(), Vec::new());
+        let mut spans = Vec::new();
+        let mut waiting = Vec::new();
         for message in messages.drain(..) {
             match message {
                 Message::Span(span) => spans.push(span),

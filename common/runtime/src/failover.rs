@@ -54,7 +54,8 @@ impl Health {
     /// How long to wait for this place, or `None` if it must be tried last. A failed place gets its normal turn for one
     /// read after each pause.
     fn admit(&self) -> Option<Duration> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         match state.outage {
             None => Some((state.slowest() * 3 / 2).clamp(PATIENCE, MAX_PATIENCE)),
             Some((until, _)) if now < until => None,
@@ -108,8 +109,10 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     on_outage: impl Fn(usize, Option<&E>),
 ) -> Result<T, Vec<E>> {
     let mut untried: Vec<usize> = (0..places.len()).collect();
-    let (mut running, mut failed) = (Vec::<Attempt<F>>::new(), Vec::<(usize, E)>::new());
-    let (mut is_due, mut due_at) = (true, Instant::now());
+    let mut running = Vec::<Attempt<F>>::new();
+    let mut failed = Vec::<(usize, E)>::new();
+    let mut is_due = true;
+    let mut due_at = Instant::now();
     loop {
         if is_due && let Some((place, patience)) = take_next(places, &mut untried) {
             let started = Instant::now();
@@ -170,7 +173,8 @@ mod tests {
 
     /// The place that delivered, the places that were tried, and the seconds that it took.
     async fn read(health: &[Health; 3], answers: [Answer; 3]) -> (Result<usize, Vec<usize>>, Vec<usize>, u64) {
-        let (tried, started) = (RefCell::new(Vec::new()), Instant::now());
+        let tried = RefCell::new(Vec::new());
+        let started = Instant::now();
         let attempt = |place: usize| {
             tried.borrow_mut().push(place);
             async move {

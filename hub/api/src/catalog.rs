@@ -114,7 +114,8 @@ impl QueryEngine {
 
     /// The outages of Storages that the statuses of some datasets do not show yet.
     pub async fn pending_outages(&self) -> Result<Vec<PendingOutage>, QueryError> {
-        let (outages, source) = (Arc::clone(&self.outages), Arc::clone(&self.source));
+        let outages = Arc::clone(&self.outages);
+        let source = Arc::clone(&self.source);
         fluvial_runtime::spawn_blocking(move || outages.pending(&*source)).await.map_err(|_| QueryError::Ended)?
     }
 
@@ -141,7 +142,8 @@ impl QueryEngine {
         format: Format,
         row_filter: &RowFilter,
     ) -> Result<Answer, QueryError> {
-        let (limits, memory) = (self.limits, self.memory.empty(RESULTS));
+        let limits = self.limits;
+        let memory = self.memory.empty(RESULTS);
         self.run(self.translator(sql, rules), row_filter, Arc::default(), move |statement, translation| {
             collect(statement, translation, format, &limits, memory, |_| {})
         })
@@ -156,7 +158,8 @@ impl QueryEngine {
         format: Format,
         row_filter: &RowFilter,
     ) -> Result<(Answer, Option<String>), QueryError> {
-        let (limits, for_postgres) = (self.limits, self.translator(sql, Rules::Postgres));
+        let limits = self.limits;
+        let for_postgres = self.translator(sql, Rules::Postgres);
         let memory = self.memory.empty(RESULTS);
         let first =
             self.run(self.translator(sql, DEFAULT_RULES), row_filter, Arc::default(), move |statement, translation| {
@@ -235,7 +238,8 @@ impl QueryEngine {
     }
 
     fn translator(&self, sql: &str, rules: Rules) -> impl FnOnce() -> Result<Translation, QueryError> + use<> {
-        let (sql, user) = (sql.to_owned(), self.memory.user().to_owned());
+        let sql = sql.to_owned();
+        let user = self.memory.user().to_owned();
         move || {
             let context = Context::new(TABLES, rules, &user, Timestamp::now());
             translate(&sql, &context).map_err(|error| match error.exceeded_limit() {
@@ -253,9 +257,13 @@ impl QueryEngine {
         read: impl FnOnce(&mut Statement<'_>, &Translation) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, QueryError> {
         let turn = self.turn(self.memory.user()).await?;
-        let (source, limits, idle, row_filter) =
-            (Arc::clone(&self.source), self.limits, Arc::clone(&self.idle), row_filter.clone());
-        let (files, outages, memory) = (self.files.clone(), Arc::clone(&self.outages), self.memory.clone());
+        let source = Arc::clone(&self.source);
+        let limits = self.limits;
+        let idle = Arc::clone(&self.idle);
+        let row_filter = row_filter.clone();
+        let files = self.files.clone();
+        let outages = Arc::clone(&self.outages);
+        let memory = self.memory.clone();
         // If the caller goes away, the task still ends by its deadline, and releases its connection only then.
         let task = fluvial_runtime::spawn_blocking(move || {
             let _turn = turn;

@@ -64,7 +64,8 @@ async fn cut_over(state: &ApiState, info: &KindInfo, name: &str) -> Result<Optio
         "cluster" => "the files stay, but those in its directories can no longer be read or written",
         _ => return Ok(None),
     };
-    let (kind, quoted) = (info.singular, sql_literal(name));
+    let kind = info.singular;
+    let quoted = sql_literal(name);
     let sql =
         format!("select distinct namespace, dataset, storage from homes where kind = 'mirror' and {kind} = {quoted}");
     let answer = state.catalog.query(&sql, Format::Json, &RowFilter::All).await?;

@@ -95,7 +95,8 @@ pub async fn delete(
     let deletion = parse_deletion(options, headers, bytes)?;
     let now = state.clock.now();
     let mut kept = copies::within(state, &target.kind.info, name).await;
-    let (info, namespace) = (&target.kind.info, target.namespace_text());
+    let info = &target.kind.info;
+    let namespace = target.namespace_text();
     if admission::is::<Secret>(info) && options.flag("requireUnused")? {
         Box::pin(fleet_keys::require_unused(&state.objects, namespace, name)).await?;
     }
@@ -156,7 +157,8 @@ pub async fn delete_collection(
         names.extend(objects.iter().map(name));
     }
     let mut memory = state.memory.empty("deleted objects");
-    let (mut items, mut kept) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut kept = Vec::new();
     for [namespace, name] in &names {
         kept.extend(copies::within(state, info, name).await);
         let object =

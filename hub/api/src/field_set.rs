@@ -65,7 +65,8 @@ impl FieldSet {
     }
 
     pub(super) fn intersection(&self, other: &Self) -> Self {
-        let (mut both, mut only_here) = (self.clone(), self.clone());
+        let mut both = self.clone();
+        let mut only_here = self.clone();
         only_here.subtract(other);
         both.subtract(&only_here);
         both

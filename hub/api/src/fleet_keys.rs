@@ -66,7 +66,8 @@ async fn is_named(objects: &Objects, prefix: &str, part: &str, secret: (&str, &s
 /// 422 if a spec names the Secret. 409 if only an assignment or a cutover still names it; these catch up with the specs
 /// later.
 pub(super) async fn require_unused(objects: &Objects, namespace: &str, name: &str) -> Result<(), ApiError> {
-    let (subject, secret) = (Subject::new(&Secret::INFO, name), (namespace, name));
+    let subject = Subject::new(&Secret::INFO, name);
+    let secret = (namespace, name);
     for info in KINDS.iter().map(|kind| &kind.info).filter(|info| !info.group.is_empty()) {
         let prefix = if info.scope == Scope::Cluster { info.prefix() } else { info.namespace_prefix(namespace) };
         if is_named(objects, &prefix, "/spec", secret).await? {

@@ -36,14 +36,16 @@ impl OtherGrants {
     /// The warnings for a user's admitted write: what only `open` allows or, without `open`, that the namespace of a
     /// new dataset has no cluster.
     pub(super) fn warnings(&self, info: &KindInfo, object: &Value, old: Option<&Value>) -> Vec<String> {
-        let (grants, namespace) = (&self.grants, stored::meta(object, "namespace"));
+        let grants = &self.grants;
+        let namespace = stored::meta(object, "namespace");
         let lacks_cluster = is::<Dataset>(info) && old.is_none() && !grants.has_cluster(namespace);
         if !self.has_open {
             return Vec::from_iter(lacks_cluster.then(|| grants.refusal(namespace, &[])));
         }
         let mut missing = grants.missing(namespace, &added_needs(info, object, old));
         missing.truncate(MAX_NEEDS);
-        let (mut warnings, only) = (Vec::new(), format!("only the AccessGrant {OPEN} allows namespace {namespace} to"));
+        let mut warnings = Vec::new();
+        let only = format!("only the AccessGrant {OPEN} allows namespace {namespace} to");
         if !missing.is_empty() {
             let command = command(namespace, &missing);
             warnings.push(format!("{only} use {}; an administrator grants it with `{command}`", listed(&missing)));

@@ -71,7 +71,8 @@ fn writes(
     object: &Value,
     rules: &[PolicyRule],
 ) -> Result<(), ApiError> {
-    let (namespace, name) = (target.namespace_text(), stored::meta(object, "name"));
+    let namespace = target.namespace_text();
+    let name = stored::meta(object, "name");
     if authorize(rights, caller, Verb::Escalate, role_on(target.kind.info.plural, namespace, name)).is_ok() {
         return Ok(());
     }

@@ -127,7 +127,8 @@ pub(super) async fn admit(
     }
 
     let stored = state.objects.list::<IdentityGrant>(Consistency::Linearizable).await?;
-    let (grants, uid) = (stored.iter().map(|it| &it.object.spec), stored::meta(object, "uid"));
+    let grants = stored.iter().map(|it| &it.object.spec);
+    let uid = stored::meta(object, "uid");
     let is_covered = |it: &Wanted| {
         // A grant that was made for one object covers only that object, or the sources of that dataset.
         let counts = |owner: &GrantOwner| owner.uid == uid || Some(&owner.uid) == it.source_of.as_ref();
@@ -163,11 +164,13 @@ async fn local_clusters(state: &ApiState, extensions: &Extensions) -> Result<Vec
 
 fn own_grant(info: &KindInfo, object: &Value, clusters: Vec<String>, locations: Vec<GrantedLocation>) -> IdentityGrant {
     let [namespace, name, uid] = ["namespace", "name", "uid"].map(|field| stored::meta(object, field).to_owned());
-    let (grant_name, namespaces) = (owned_grants::name(info, &uid), vec![namespace.clone()]);
+    let grant_name = owned_grants::name(info, &uid);
+    let namespaces = vec![namespace.clone()];
     let owner = Some(GrantOwner { kind: info.kind.to_owned(), namespace, name, uid });
     let spec = IdentityGrantSpec { clusters, namespaces, locations, owner, ..IdentityGrantSpec::default() };
     let mut grant = IdentityGrant::new("", &grant_name, spec);
-    (grant.metadata.uid, grant.metadata.generation) = (fresh_uid(), 1);
+    grant.metadata.uid = fresh_uid();
+    grant.metadata.generation = 1;
     grant
 }
 
@@ -182,7 +185,8 @@ fn mentions_option(value: &Value) -> bool {
 
 /// The locations of a valid object that may ask for an identity.
 async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec<Wanted>, ApiError> {
-    let (spec, mut found) = (&object["spec"], Vec::new());
+    let spec = &object["spec"];
+    let mut found = Vec::new();
     if is::<Dataset>(info)
         && mentions_option(spec)
         && let Ok(dataset) = Dataset::from_value(object)
@@ -219,7 +223,8 @@ async fn wanted(state: &ApiState, info: &KindInfo, object: &Value) -> Result<Vec
 }
 
 fn external_ends(migrate: &DataMigrate) -> Result<Vec<Wanted>, &'static str> {
-    let (dataset, mut found) = (migrate.dataset().unwrap_or_default().1, Vec::new());
+    let dataset = migrate.dataset().unwrap_or_default().1;
+    let mut found = Vec::new();
     for (end, access) in [(&migrate.spec.from, Access::Read), (&migrate.spec.to, Access::Write)] {
         let Some(end) = end.external_storage.as_ref().map(|end| end.normalized()) else { continue };
         // A `${…}` reference may expand to anything, so the location is the last directory before the first reference.

@@ -130,7 +130,8 @@ pub(super) async fn check_deletion(
     if affected.lost.is_empty() {
         return Ok(affected.kept_warning().into_iter().collect());
     }
-    let (kind, lost) = (info.singular, list(&affected.lost));
+    let kind = info.singular;
+    let lost = list(&affected.lost);
     if options.text("allowLoss").is_some() && !options.flag("allowLoss")? {
         let message = format!(
             "a cache has the last copy of {lost}, which would go with the {kind} \"{name}\": sync what you need to a \

@@ -22,7 +22,8 @@ use super::write::warn;
 const MAX_NAMED: usize = 20;
 
 fn is_running(info: &KindInfo, object: &Value) -> bool {
-    let (spec, is_operation) = (&object["spec"], OPERATIONS.iter().any(|it| it.kind == info.kind));
+    let spec = &object["spec"];
+    let is_operation = OPERATIONS.iter().any(|it| it.kind == info.kind);
     // A schedule shows the phase of its last run, so a final phase does not mean that it has ended.
     let recurs = matches!(spec["policy"].as_str(), Some("Cron" | "OnEvent"));
     let has_ended = OperationPhase::deserialize(&object["status"]["phase"]).is_ok_and(OperationPhase::is_final);
@@ -32,14 +33,17 @@ fn is_running(info: &KindInfo, object: &Value) -> bool {
 /// Adds a warning for each operation, schedule, mount, rule and hook that `user` created and that still runs. Objects
 /// that the caller may not list are only counted.
 pub async fn warn_of_work(objects: &Objects, extensions: &Extensions, user: &str, response: &mut Response) {
-    let (mut lines, mut unnamed) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut unnamed = 0;
     let others = [DatasetMount::INFO, CopyRule::INFO, SourceHook::INFO];
     for info in OPERATIONS.iter().chain(&others) {
         let pages = |page: Vec<KeyValue>| {
             let all = page.iter().filter_map(|kv| serde_json::from_slice::<Value>(&kv.value).ok());
             for object in all.filter(|it| it["metadata"]["annotations"][CREATOR] == user && is_running(info, it)) {
-                let (namespace, name) = (stored::meta(&object, "namespace"), stored::meta(&object, "name"));
-                let (group, resource) = (info.group, info.plural);
+                let namespace = stored::meta(&object, "namespace");
+                let name = stored::meta(&object, "name");
+                let group = info.group;
+                let resource = info.plural;
                 let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name: "" };
                 if lines.len() < MAX_NAMED && allowed(extensions, Verb::List, on, None).is_ok() {
                     let kind = info.singular;

@@ -127,7 +127,8 @@ mod tests {
     use super::*;
 
     fn stored(namespace: &Namespace, revision: u64) -> KeyValue {
-        let (key, value) = (namespace.key(), serde_json::to_vec(namespace).unwrap());
+        let key = namespace.key();
+        let value = serde_json::to_vec(namespace).unwrap();
         KeyValue { key, value, create_revision: Revision(1), mod_revision: Revision(revision) }
     }
 

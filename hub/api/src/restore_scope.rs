@@ -27,7 +27,9 @@ use super::creator::annotate;
 /// # Errors
 /// 403 if a `fromDataset` names a namespace in which the caller may not restore.
 pub(super) fn record(extensions: &Extensions, target: &Target, object: &mut Value) -> Result<(), ApiError> {
-    let (info, kind, own) = (&DataRestore::INFO, target.kind.info.kind, target.namespace_text());
+    let info = &DataRestore::INFO;
+    let kind = target.kind.info.kind;
+    let own = target.namespace_text();
     let restores: Vec<&Value> = if kind == DataFlow::INFO.kind {
         let steps = object["spec"]["steps"].as_array().into_iter().flatten();
         steps.filter(|step| step["kind"] == info.kind).collect()

@@ -29,7 +29,8 @@ pub(super) async fn admit(
     verb: Verb,
     request: Body,
 ) -> Result<Option<Body>, ApiError> {
-    let (info, namespace) = (&DatasetMount::INFO, target.namespace_text());
+    let info = &DatasetMount::INFO;
+    let namespace = target.namespace_text();
     let (caller, rights) = caller(&parts.extensions);
     let is_mount = target.kind.info.kind == info.kind && target.part == Part::Whole;
     if !is_mount {

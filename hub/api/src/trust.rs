@@ -68,7 +68,8 @@ pub async fn withdraw(
     if !(is_dataset || is_secret) || is_administrator(extensions) {
         return Ok(());
     }
-    let (namespace, name) = (stored::meta(object, "namespace"), stored::meta(object, "name"));
+    let namespace = stored::meta(object, "namespace");
+    let name = stored::meta(object, "name");
     // A linearizable read makes sure that this replica has every runtime that was created before the request.
     objects.store.get(&info.key(namespace, name), Consistency::Linearizable).await?;
     for kind in KINDS.iter().filter(|kind| is_runtime(&kind.info)) {
@@ -93,7 +94,8 @@ pub async fn withdraw(
 
 /// Whether a runtime's Dataset has an option from this Secret.
 async fn takes_secret(objects: &Objects, runtime: &Value, secret: &str) -> Result<bool, ApiError> {
-    let (namespace, name) = (stored::meta(runtime, "namespace"), stored::meta(runtime, "name"));
+    let namespace = stored::meta(runtime, "namespace");
+    let name = stored::meta(runtime, "name");
     let Some(dataset) = objects.get::<Dataset>(namespace, name, Consistency::Stale).await? else { return Ok(false) };
     let spec = &dataset.object.spec;
     let mut options = spec.mounts.iter().flat_map(|mount| &mount.encrypt_options).chain(&spec.shared_encrypt_options);

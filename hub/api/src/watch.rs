@@ -92,7 +92,8 @@ pub async fn watch(state: &ApiState, target: &Target, options: &Options, parts: 
         return Err(ApiError::BadRequest(message.into()));
     }
     let prefix = selection.prefix(target);
-    let (mut initial, mut first_page) = (None, Vec::new());
+    let mut initial = None;
+    let mut first_page = Vec::new();
     let from = match version {
         // The client continues from a version that it has seen.
         Some(version) if !initial_events => version,

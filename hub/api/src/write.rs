@@ -408,7 +408,8 @@ async fn apply(
     parts: &Parts,
     bytes: &[u8],
 ) -> Result<Response, ApiError> {
-    let (info, validation) = (&target.kind.info, options.field_validation()?);
+    let info = &target.kind.info;
+    let validation = options.field_validation()?;
     // Most clients send JSON, and the YAML parser does not support all JSON escapes.
     let parse = |format| body::parse(bytes, format, info.secret);
     let mut configuration = parse(BodyFormat::Json).or_else(|_| parse(BodyFormat::Yaml))?;

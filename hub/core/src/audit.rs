@@ -133,7 +133,9 @@ impl Objects {
     /// Returns a handle whose writes are audited as `act` by `origin`. If a write touches an object, the entry names
     /// that object instead of the target of `act`.
     pub fn recorded(&self, origin: &Origin, act: AuditAction, code: u32, clock: &SharedClock) -> Self {
-        let (inner, origin, clock) = (self.store.clone(), origin.clone(), clock.clone());
+        let inner = self.store.clone();
+        let origin = origin.clone();
+        let clock = clock.clone();
         Self { store: Arc::new(AuditedStore { inner, origin, act, code, clock }), vault: self.vault.clone() }
     }
 }
@@ -158,7 +160,8 @@ impl AuditedStore {
             act.resource = subresource.map_or(info.plural.to_owned(), |part| format!("{}/{part}", info.plural));
             let path = rest.strip_prefix(&info.prefix()).unwrap_or_default();
             let (namespace, name) = path.split_once('/').unwrap_or(("", path));
-            (act.namespace, act.name) = (namespace.to_owned(), name.to_owned());
+            act.namespace = namespace.to_owned();
+            act.name = name.to_owned();
         }
         self.origin.entry(&act, self.code, self.clock.now())
     }

@@ -26,7 +26,8 @@ pub fn describe_copies(info: &KindInfo, object: &Value) -> Vec<String> {
     let homes = object.pointer("/status/homes");
     let homes = homes.and_then(|homes| Vec::<Home>::deserialize(homes).ok()).unwrap_or_default();
     let line = |Home { uri, storage, cluster, bytes, .. }| {
-        let (name, size) = (stored::meta(object, "name"), human_bytes(bytes));
+        let name = stored::meta(object, "name");
+        let size = human_bytes(bytes);
         format!("a copy of dataset {name} stays at {uri} ({size}, Storage {storage}, cluster {cluster})")
     };
     homes.into_iter().map(line).collect()

@@ -14,7 +14,8 @@ use crate::status::ApiError;
 /// Reads the grants in effect. While the AccessGrant `open` allows everything, only that grant is read and returned.
 pub fn load(objects: &Objects) -> BoxFuture<'_, Result<Grants, StoreError>> {
     Box::pin(async move {
-        let (mut grants, key) = (Grants { is_seeded: true, ..Grants::default() }, AccessGrant::INFO.key("", OPEN));
+        let mut grants = Grants { is_seeded: true, ..Grants::default() };
+        let key = AccessGrant::INFO.key("", OPEN);
         if let Some(open) = objects.store.get(&key, Consistency::Linearizable).await? {
             grants.apply(&key, Some(&open.value));
         }

@@ -209,9 +209,11 @@ pub fn claimed_issuer(token: &str) -> Option<String> {
 /// issued by a cluster that `trusted` matches, and belong to the expected service account. Keys are not cached, because
 /// clusters register only once and the callers are rate-limited.
 pub async fn verify_agent(trusted: &ClusterIssuer, token: &str, now: Timestamp) -> Result<(), Problem> {
-    let ((header, issuer), name) = (unverified(token)?, &trusted.metadata.name);
+    let (header, issuer) = unverified(token)?;
+    let name = &trusted.metadata.name;
     trusted.spec.wildcard_segments(&issuer).ok_or(Problem::Unknown)?;
-    let (audiences, ca_bundle) = (vec![AUDIENCE.to_owned()], trusted.spec.ca_bundle.clone());
+    let audiences = vec![AUDIENCE.to_owned()];
+    let ca_bundle = trusted.spec.ca_bundle.clone();
     let spec = IdentityProviderSpec { issuer, audiences, ca_bundle, ..IdentityProviderSpec::default() };
     let provider = IdentityProvider::new("", "cluster", spec);
     let set = match trusted.spec.keys.as_str() {

@@ -46,7 +46,8 @@ async fn admit_by(
     name: &str,
     consistency: Consistency,
 ) -> Result<Counted, ObjectError> {
-    let (mut compares, mut ops) = (Vec::new(), Vec::new());
+    let mut compares = Vec::new();
+    let mut ops = Vec::new();
     for Stored { object: mut quota, revision } in in_namespace(objects, namespace, consistency).await? {
         let Some(max) = quota.spec.objects.get(info.plural).copied() else { continue };
         let existing = count(objects, info, namespace, consistency).await?;
@@ -77,7 +78,8 @@ pub(crate) async fn priority_refusal(
     old: Option<&Value>,
 ) -> Result<Option<String>, ObjectError> {
     let priority_of = |operation: &Value| operation["spec"]["priority"].as_i64().unwrap_or(0).max(0);
-    let (priority, namespace) = (priority_of(operation), stored::meta(operation, "namespace"));
+    let priority = priority_of(operation);
+    let namespace = stored::meta(operation, "namespace");
     if priority <= old.map_or(0, priority_of) {
         return Ok(None);
     }

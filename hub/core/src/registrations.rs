@@ -289,7 +289,8 @@ impl Registrar<'_> {
         visit_all(self.objects.store.as_ref(), prefix, Consistency::Linearizable, |page| {
             let unnamed = |kv: KeyValue| {
                 let (namespace, name) = kv.key.strip_prefix(prefix)?.split_once('/')?;
-                let (namespace, name) = (namespace.to_owned(), name.to_owned());
+                let namespace = namespace.to_owned();
+                let name = name.to_owned();
                 (!names.contains(&(namespace.clone(), name))).then_some((kv, namespace))
             };
             gone.extend(page.into_iter().filter_map(unnamed));

@@ -137,7 +137,8 @@ fn date_of(stored: &KeyValue) -> Option<Timestamp> {
 pub async fn record_issue(store: &dyn Store, identity: &Identity, date: Timestamp) -> Result<(), StoreError> {
     let path = identity.path();
     for _ in 0..MAX_ATTEMPTS {
-        let (key, value) = (format!("{LAST_ISSUED}{path}"), Revocation { before: date }.to_bytes());
+        let key = format!("{LAST_ISSUED}{path}");
+        let value = Revocation { before: date }.to_bytes();
         let txn = match store.get(&key, Consistency::Linearizable).await? {
             Some(last) if date_of(&last) >= Some(date) => return Ok(()),
             Some(last) => Txn::replace(key, last.mod_revision, value),
@@ -162,7 +163,8 @@ pub struct Cutoff {
 /// date is late enough even if this hub's clock is behind the clock of a hub that issued or revoked a certificate.
 pub async fn cutoff(store: &dyn Store, identity: &Identity, now: Timestamp) -> Result<Cutoff, StoreError> {
     let last_issued = format!("{LAST_ISSUED}{}", identity.path());
-    let (mut before, mut based_on) = (now, Vec::new());
+    let mut before = now;
+    let mut based_on = Vec::new();
     if matches!(identity, Identity::Cluster { .. }) {
         visit_all(store, &format!("{last_issued}/"), Consistency::Linearizable, |page| {
             before = page.iter().filter_map(date_of).fold(before, Timestamp::max);

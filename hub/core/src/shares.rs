@@ -100,7 +100,8 @@ pub async fn end_mounts(objects: &Objects, now: Timestamp) -> Result<(), ApiErro
     visit_all(&*objects.store, &rbac::prefix(), Consistency::Linearizable, pages).await?;
     let KindInfo { group, plural: resource, .. } = DatasetMount::INFO;
     for (user, mount) in &mounts {
-        let (namespace, name) = (&mount.metadata.namespace, &format!("dataset:{}", mount.spec.dataset));
+        let namespace = &mount.metadata.namespace;
+        let name = &format!("dataset:{}", mount.spec.dataset);
         let on = ActionTarget::Resource { group, resource, subresource: "", namespace, name };
         let groups = &groups_of(objects, user, mount).await?;
         let allows = |verb, on| policy.decide(UserInfo { user, groups }, Action { verb, on }).is_ok();

@@ -83,7 +83,8 @@ async fn add(objects: &Objects, cluster: &str, batch: &Batch, of: &DatasetKey, w
 }
 
 async fn expires_when_idle(objects: &Objects, dataset: &ObjectMeta) -> Result<bool, StoreError> {
-    let (prefix, mut found) = (Placement::INFO.namespace_prefix(&dataset.namespace), false);
+    let prefix = Placement::INFO.namespace_prefix(&dataset.namespace);
+    let mut found = false;
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let mut placements = page.iter().filter_map(|kv| Placement::from_bytes(&kv.value).ok());
         found |= placements.any(|it| it.spec.expire_after_idle.is_some() && it.spec.datasets.includes(dataset));

@@ -191,8 +191,10 @@ mod tests {
 
     #[test]
     fn during_rotation_both_keys_decrypt_and_the_new_one_encrypts() {
-        let (former, next) = (Zeroizing::new([7; KEY_BYTES]), Zeroizing::new([8; KEY_BYTES]));
-        let (vault, key) = (Vault::new(&former), "/registry/core/secrets/default/a");
+        let former = Zeroizing::new([7; KEY_BYTES]);
+        let next = Zeroizing::new([8; KEY_BYTES]);
+        let vault = Vault::new(&former);
+        let key = "/registry/core/secrets/default/a";
         let before = vault.seal(key, b"hunter2").unwrap();
         // A legacy value without a key id.
         let nonce = [9; NONCE_BYTES];
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn non_canonical_value_is_rejected() {
-        let (vault, key) = (Vault::new(&Zeroizing::new([7; KEY_BYTES])), "/registry/core/secrets/default/a");
+        let vault = Vault::new(&Zeroizing::new([7; KEY_BYTES]));
+        let key = "/registry/core/secrets/default/a";
         let stored = String::from_utf8(vault.seal(key, b"hunter2").unwrap()).unwrap();
         let mut nameless: Value = serde_json::from_str(&stored).unwrap();
         nameless.as_object_mut().unwrap().remove(KEY_FIELD);

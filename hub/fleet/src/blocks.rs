@@ -203,7 +203,8 @@ impl Blocks {
             wanted.clear();
             return (Vec::new(), true);
         };
-        let (mut found, mut at_once) = (Vec::new(), MAX_NAMES);
+        let mut found = Vec::new();
+        let mut at_once = MAX_NAMES;
         while !wanted.is_empty() && total_bytes(&found) < 4 * MAX_BLOCK_BYTES as u64 {
             let asked = &wanted[..at_once.min(wanted.len())];
             let mut sent = peers.blocks(asked).await;
@@ -224,7 +225,9 @@ impl Blocks {
         if found.is_empty() {
             return (found, true);
         }
-        let (space, blocks, namespace) = (space.clone(), found.clone(), namespace.to_owned());
+        let space = space.clone();
+        let blocks = found.clone();
+        let namespace = namespace.to_owned();
         let stored = self.blocking(move |store| {
             space.admit_local_files(total_bytes(&blocks)).map_err(BlockError::NoSpace)?;
             Ok(store.local.put(&blocks, &namespace)?)
@@ -242,7 +245,8 @@ impl Blocks {
         while !waiting.is_empty() {
             let next = waiting.split_off(waiting.len().saturating_sub(MAX_NAMES));
             let look = self.blocking(move |store| {
-                let (mut children, mut missing) = (Vec::new(), Vec::new());
+                let mut children = Vec::new();
+                let mut missing = Vec::new();
                 for hash in next.into_iter().filter(|hash| !store.local.is_known_complete(hash)) {
                     match store.local.get(&hash)? {
                         Some(block) => children.extend(below(&block)),
@@ -315,7 +319,8 @@ impl Blocks {
 
     /// A synchronous getter for the model's readers. Call it on the blocking pool.
     pub fn getter(&self) -> impl Fn(&BlockHash) -> Option<Bytes> + use<> {
-        let (blocks, runtime) = (self.clone(), Handle::current());
+        let blocks = self.clone();
+        let runtime = Handle::current();
         move |hash| match blocks.local.get(hash) {
             // Only a miss waits for the network.
             Ok(None) => runtime.block_on(blocks.fetch_one(*hash)),

@@ -139,7 +139,8 @@ impl Keys {
             }
         }
         // During a rotation, Secrets can be encrypted with either key.
-        let (active, mut others) = (data_dir.data_key()?, Vec::new());
+        let active = data_dir.data_key()?;
+        let mut others = Vec::new();
         for id in data_dir.stored_key_ids(SharedKey::Secrets)? {
             others.extend(data_dir.stored_key(SharedKey::Secrets, &id)?.as_ref().and_then(read_data_key));
         }

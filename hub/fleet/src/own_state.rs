@@ -28,7 +28,8 @@ impl OwnState {
         machine.lost_manifests = self.blocks.lost_manifests();
         let leaf = self.credentials.current().bundle.verified(&self.trust_domain);
         machine.certificate = leaf.ok().map(|leaf| (leaf.lifetime_start(), leaf.not_after));
-        let (version, machine) = (machine.version.clone(), serde_json::json!(machine).to_string().into());
+        let version = machine.version.clone();
+        let machine = serde_json::json!(machine).to_string().into();
         v1::HubState { version, revision: self.store.revision().0, is_ready, machine }
     }
 

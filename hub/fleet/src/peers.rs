@@ -153,9 +153,11 @@ impl Dialler {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW);
-        let (dialler, address) = (self.clone(), address.to_owned());
+        let dialler = self.clone();
+        let address = address.to_owned();
         Ok(Connector::new(move || {
-            let (dialler, address) = (dialler.clone(), address.clone());
+            let dialler = dialler.clone();
+            let address = address.clone();
             async move { dialler.dial_hub(id, &address, ALPN_H2).await }
         })
         .connect_lazily(&endpoint))
@@ -336,8 +338,9 @@ impl Peers {
                 Question::ReadFile(_) | Question::DescribeEndpoint(_) | Question::JoinSplice(_) | Question::Inspect(_)
             )
         );
-        let (at_once, mut hubs, mut calls) =
-            (if is_read { hubs.len() } else { 1 }, hubs.into_iter(), FuturesUnordered::new());
+        let at_once = if is_read { hubs.len() } else { 1 };
+        let mut hubs = hubs.into_iter();
+        let mut calls = FuturesUnordered::new();
         loop {
             while calls.len() < at_once
                 && let Some(hub) = hubs.next()

@@ -47,7 +47,8 @@ pub async fn candidates(
     }
     let sources = sources(objects, dataset, root).await?;
     let clusters = clusters(objects, sources.iter().any(|source| need_identity(&source.endpoints))).await?;
-    let (mut found, mut refusal) = (reads::candidates(&sources, &clusters, &caches, client), None);
+    let mut found = reads::candidates(&sources, &clusters, &caches, client);
+    let mut refusal = None;
     found.retain(|it| permit.confine(&it.cluster, &it.source.endpoints).map_err(|error| refusal = Some(error)).is_ok());
     match refusal {
         Some(refusal) if found.is_empty() => Err(refusal),

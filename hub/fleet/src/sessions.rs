@@ -164,7 +164,9 @@ impl From<BlockError> for Status {
 /// Stores the blocks that an agent sends, in batches, and returns their number. If the stream fails, the blocks that
 /// have already arrived are still stored.
 async fn receive_blocks(mut stream: Streaming<v1::Block>, store: Blocks) -> Result<u64, Status> {
-    let (mut batch, mut namespace, mut count) = (Batch::default(), String::new(), 0);
+    let mut batch = Batch::default();
+    let mut namespace = String::new();
+    let mut count = 0;
     let received = async {
         let late = |_| Status::deadline_exceeded("the next block did not arrive in time");
         while let Some(block) = tokio::time::timeout(NEXT_BLOCK, stream.message()).await.map_err(late)?? {
@@ -289,7 +291,8 @@ impl AgentService for Sessions {
 
     async fn admit_node(&self, request: Request<v1::AdmitNodeRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let cluster = caller(&request)?;
-        let (issuer, origin) = (&self.context.issuer, origin(&request));
+        let issuer = &self.context.issuer;
+        let origin = origin(&request);
         let v1::AdmitNodeRequest { node, csr, dataset, namespace } = request.into_inner();
         let csr = issuer.read(&csr)?;
         let of = cluster.clone();
@@ -305,7 +308,8 @@ impl AgentService for Sessions {
         self.is_member(&cluster).await?;
         let certificate = issuer.issue(&csr, &identity, None, &origin).await?;
         let hubs = self.context.peers.hubs().into_iter().map(|hub| hub.address).collect();
-        let (ca, trust_domain) = (issuer.roots(), issuer.keys.trust_domain().to_string());
+        let ca = issuer.roots();
+        let trust_domain = issuer.keys.trust_domain().to_string();
         let rest = v1::JoinResponse::default();
         Ok(Response::new(v1::JoinResponse { certificate, ca, trust_domain, cluster, hubs, node, ..rest }))
     }

@@ -59,7 +59,8 @@ pub(super) async fn update_liveness(
     let mut refreshed: Vec<LivenessUpdate<'_>> = Vec::new();
     for (name, cluster) in &informer.clusters {
         let Some(revision) = informer.cluster_revisions.get(name) else { continue };
-        let (previous, silence) = (cluster.state(), context.liveness.time_since_heartbeat(name));
+        let previous = cluster.state();
+        let silence = context.liveness.time_since_heartbeat(name);
         // Heartbeats are recorded by name. Until this Cluster's agent has reported, any heartbeat belongs to an earlier
         // Cluster of the same name.
         let has_agent = cluster.status.as_ref().is_some_and(|it| !it.instance.is_empty() || !it.platform.is_empty());
@@ -164,8 +165,9 @@ async fn write(
     }
     let conflict = change.commit_or_conflict(context).await?;
     for update in updates.iter().filter(|update| conflict.is_none() && update.state != update.cluster.state()) {
-        let (cluster, from, to) =
-            (&update.cluster.metadata.name, update.cluster.state().as_str(), update.state.as_str());
+        let cluster = &update.cluster.metadata.name;
+        let from = update.cluster.state().as_str();
+        let to = update.state.as_str();
         match update.notice() {
             // A reconnection is logged as a warning too, so that a log that shows the loss also shows its end.
             Some(notice) => warn!(cluster, from, to, "{}", notice.message),
@@ -200,7 +202,8 @@ pub(super) async fn reconcile(
     if !others.is_empty() {
         return Ok(());
     }
-    let (revision, key) = (*revision, cluster.key());
+    let revision = *revision;
+    let key = cluster.key();
     let operations = informer.assignments.keys().chain(informer.reports.keys()).filter(|(cluster, _)| cluster == name);
     let operations = operations.map(|(_, id)| id.clone());
     let left: BTreeSet<String> = informer.dataset_work.in_cluster(name).map(str::to_owned).chain(operations).collect();
@@ -265,7 +268,9 @@ async fn revoke(
 
 /// Replaces entries of `spec.revokedNodes` with revocations, in one transaction.
 async fn revoke_nodes(context: &PlannerContext, cluster: &Cluster, revision: Revision) -> Result<(), ObjectError> {
-    let (mut change, mut next, mut nodes) = (Change::default(), cluster.clone(), Vec::new());
+    let mut change = Change::default();
+    let mut next = cluster.clone();
+    let mut nodes = Vec::new();
     for (node, &requested) in cluster.spec.revoked_nodes.iter().take(REVOKE_BATCH) {
         next.spec.revoked_nodes.remove(node);
         let identity = Identity::Node { cluster: cluster.metadata.name.clone(), name: node.clone() };
@@ -297,7 +302,8 @@ async fn has_left(context: &PlannerContext, informer: &InformerCache, cluster: &
     if (status.platform != KUBERNETES && !has_engines) || status.last_seen.is_none() {
         return Ok(true);
     }
-    let (name, uid) = (cluster.metadata.name.clone(), cluster.metadata.uid.clone());
+    let name = cluster.metadata.name.clone();
+    let uid = cluster.metadata.uid.clone();
     let work = Work::Leave(LeaveWork { cluster: DatasetKey { namespace: String::new(), name: name.clone(), uid } });
     let key = (name, work.id());
     let mut change = Change::default();

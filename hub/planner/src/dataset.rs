@@ -147,7 +147,8 @@ async fn plan(
     }
     let mut desired: HashSet<(&str, String)> = HashSet::new();
     for (cluster, work) in &next.assignments {
-        let (id, work) = (work.0.id(), lending::for_cluster(&informer.loans, cluster, &work.0));
+        let id = work.0.id();
+        let work = lending::for_cluster(&informer.loans, cluster, &work.0);
         let assigned = informer.dataset_work.get(cluster, &id).and_then(|piece| piece.assigned.as_ref());
         if assigned.is_none_or(|assigned| !informer.dataset_work.is(assigned, &work)) {
             change.put_work(cluster, &work, assigned.map(|assigned| assigned.revision))?;

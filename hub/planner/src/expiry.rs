@@ -24,7 +24,8 @@ pub(super) async fn apply(
     placement: &Placement,
     status: &mut PlacementStatus,
 ) -> Result<Option<Timestamp>, ObjectError> {
-    let (now, clusters) = (context.clock.now(), &informer.clusters);
+    let now = context.clock.now();
+    let clusters = &informer.clusters;
     let leading_since = informer.leading_since.and_then(|at| now.checked_sub(at.elapsed()).ok()).unwrap_or(now);
     let deletion_time = context.clock.for_deletions();
     let mut inputs = Inputs { placement, clusters, last_active: None, mount: None, leading_since, now, deletion_time };

@@ -27,7 +27,8 @@ pub(super) async fn read_up_to(
     let mut bytes = 0;
     let failed = |key: &str, source: StoreError| ObjectError::Store { key: key.to_owned(), source };
     let mut found = HashMap::new();
-    let (mut rest, mut are_adjacent) = (keys, true);
+    let mut rest = keys;
+    let mut are_adjacent = true;
     while let Some((first, others)) = rest.split_first()
         && bytes < max_bytes
     {

@@ -228,9 +228,12 @@ async fn reconcile(
     }
     informer.enqueue_for_rules(context.clock.now());
     // Datasets get only a slice of time, so that a long queue does not keep new events from being applied.
-    let (started, mut requeue, mut on_backlog) = (Instant::now(), Vec::new(), Duration::ZERO);
+    let started = Instant::now();
+    let mut requeue = Vec::new();
+    let mut on_backlog = Duration::ZERO;
     while started.elapsed() < TIME_SLICE {
-        let (batch_started, backlog) = (Instant::now(), informer.work_queue.backlog_len());
+        let batch_started = Instant::now();
+        let backlog = informer.work_queue.backlog_len();
         let names = informer.work_queue.take_datasets(DATASETS);
         if names.is_empty() {
             break;
@@ -269,7 +272,8 @@ async fn reconcile(
 /// Periodically collects garbage and refreshes quota usage. Runs concurrently with planning because it may scan
 /// millions of objects.
 async fn housekeeping(context: &PlannerContext) -> Infallible {
-    let (mut pause, mut previous) = (GC_INTERVAL, Duration::ZERO);
+    let mut pause = GC_INTERVAL;
+    let mut previous = Duration::ZERO;
     loop {
         tokio::time::sleep(pause).await;
         let started = Instant::now();
@@ -282,6 +286,7 @@ async fn housekeeping(context: &PlannerContext) -> Infallible {
         // Spend about 1% of the time scanning. Use the faster of the last two passes, because a single slow pass may
         // only have waited for the store.
         let elapsed = started.elapsed();
-        (pause, previous) = (GC_INTERVAL.max(elapsed.min(previous) * 100), elapsed);
+        pause = GC_INTERVAL.max(elapsed.min(previous) * 100);
+        previous = elapsed;
     }
 }

@@ -52,8 +52,8 @@ pub(crate) async fn deliver(context: &PlannerContext) -> Infallible {
 }
 
 async fn deliver_page(context: &PlannerContext, server: &LineageServer) -> Result<(), String> {
-    let (store, oldest) =
-        (&context.objects.store, key(context.clock.for_deletions().as_millisecond() - MAX_AGE_MILLISECONDS, ""));
+    let store = &context.objects.store;
+    let oldest = key(context.clock.for_deletions().as_millisecond() - MAX_AGE_MILLISECONDS, "");
     let request = ListRequest {
         prefix: PREFIX.to_owned(),
         limit: Some(1000),

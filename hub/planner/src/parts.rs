@@ -33,7 +33,8 @@ fn split(txn: Txn, owner: &str) -> (Txn, Vec<Txn>, Vec<Compare>) {
     let mut first = Txn { compares: base.clone(), ops: Vec::new(), audit: txn.audit };
     base.retain(|compare| compare.key() != owner);
     let mut parts: Vec<Txn> = Vec::new();
-    let (mut part, mut bytes) = (Txn::default(), 0);
+    let mut part = Txn::default();
+    let mut bytes = 0;
     for op in txn.ops {
         let compare = own.remove(op.key());
         if op.key() == owner {
@@ -100,7 +101,8 @@ impl Change {
             committed(context, part)
         });
         let mut commits = futures::stream::iter(commits).buffer_unordered(CONCURRENCY);
-        let (mut is_complete, mut refused) = (true, None);
+        let mut is_complete = true;
+        let mut refused = None;
         while let Some(outcome) = commits.next().await {
             match outcome {
                 Ok(revision) => is_complete &= revision.is_some(),

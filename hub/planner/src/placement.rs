@@ -37,7 +37,8 @@ pub(super) async fn reconcile(
     let previous = placement.status.clone().unwrap_or_default();
     let failover = placement.failover_after().map(|after| Failover { after, now: context.clock.now() });
     let mut refused = without_identity(context, informer, &placement).await?;
-    let (scope, named) = (informer.boundary(&placement.metadata).scope, &placement.spec.clusters.names);
+    let scope = informer.boundary(&placement.metadata).scope;
+    let named = &placement.spec.clusters.names;
     // A cluster is allowed if it is granted to the namespace. In a namespace without any grants, a Placement that is
     // exempt from them may also use the clusters that it names.
     let is_granted = |name: &String| scope.may_place(name, false) || scope.may_place(name, named.contains(name));

@@ -53,7 +53,8 @@ pub(super) async fn update(
         obstacle
     } else if !is_unchanged {
         // The decision has changed, and the locations do not reflect it yet.
-        (check.is_wanted, check.is_judged) = (true, false);
+        check.is_wanted = true;
+        check.is_judged = false;
         Readiness::new(Health::Reconciling, "Filling", "its caches are being assigned")
     } else if check.is_judged && !check.is_wanted {
         return Ok(());
@@ -66,7 +67,8 @@ pub(super) async fn update(
         let doubtful = doubtful(&informer.locations, placement, &datasets, &status.clusters);
         let problem = first_problem(context, placement, doubtful).await?;
         let check = informer.cache_checks.entry(key.clone()).or_default();
-        (check.is_wanted, check.is_judged) = (false, true);
+        check.is_wanted = false;
+        check.is_judged = true;
         check.not_before = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
         problem.unwrap_or_else(|| Readiness::new(Health::Ready, "Cached", "all of its caches serve their datasets"))
     };
@@ -137,8 +139,8 @@ mod tests {
         }
         let datasets = ["ready", "lazy", "some", "failed", "absent"].map(|name| DatasetName::new("ns", name));
         let read = |spec: Value, cluster: &str| {
-            let (placement, clusters) =
-                (Placement::from_value(&json!({ "spec": spec })).unwrap(), [cluster.to_owned()]);
+            let placement = Placement::from_value(&json!({ "spec": spec })).unwrap();
+            let clusters = [cluster.to_owned()];
             let names = doubtful(&locations, &placement, &datasets, &clusters).map(|(dataset, _)| dataset.name());
             names.collect::<Vec<_>>().join(" ")
         };

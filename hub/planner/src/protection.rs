@@ -39,7 +39,8 @@ pub(super) async fn apply(
         begin(&mut operation.metadata, context.clock.now());
         rules.iter().take(1).for_each(|rule| operation.metadata.inherit_creator(&rule.metadata));
         let parent = &DatasetUids::from([(dataset.metadata.name.clone(), dataset.metadata.uid.clone())]);
-        let (kind, value) = (Kind::of::<DataMigrate>(), child::to_value(&operation)?);
+        let kind = Kind::of::<DataMigrate>();
+        let value = child::to_value(&operation)?;
         match Box::pin(child::create(context, change, &kind, value, Origin::Run { parent })).await? {
             Ok(()) => {
                 let previous = find(&protection::started(status, &start)).filter(|at| at.value.phase().is_final());
@@ -101,7 +102,8 @@ pub(super) async fn reconcile(
     key: &NamespacedName,
 ) -> Result<(), ObjectError> {
     let Some(at) = informer.rules.get(key) else { return Ok(()) };
-    let (rule, tally) = (&at.value, informer.rules.tally(&at.value));
+    let rule = &at.value;
+    let tally = informer.rules.tally(&at.value);
     let datasets = u64::try_from(informer.datasets.chosen(&key.0, &rule.spec.datasets).len()).unwrap_or(u64::MAX);
     let protected = tally.map_or(0, |tally| tally.met).min(datasets);
     let unmet: Vec<_> = tally.iter().flat_map(|tally| &tally.unmet).take(NAMED).collect();
@@ -116,7 +118,8 @@ pub(super) async fn reconcile(
         (None, None) if protected == datasets => Readiness::new(Health::Ready, "Protected", message),
         _ => Readiness::new(Health::Reconciling, "Copying", message),
     };
-    let (observed_generation, previous) = (rule.metadata.generation, rule.status.clone().unwrap_or_default());
+    let observed_generation = rule.metadata.generation;
+    let previous = rule.status.clone().unwrap_or_default();
     let mut status =
         CopyRuleStatus { observed_generation, datasets, protected, conditions: previous.conditions.clone() };
     readiness.record(&mut status.conditions, observed_generation, context.clock.now());

@@ -34,7 +34,8 @@ pub(super) fn forget(informer: &InformerCache, name: &DatasetName) {
 /// Runs `work` on a namespace's cache shares. On first use, the shares are initialized from the caches' reports.
 fn with_shares<T>(informer: &InformerCache, namespace: &str, work: impl FnOnce(&mut CacheShares) -> T) -> T {
     let reported = || {
-        let (mut found, mut all) = (BTreeMap::<&str, Shares>::new(), CacheShares::default());
+        let mut found = BTreeMap::<&str, Shares>::new();
+        let mut all = CacheShares::default();
         for (dataset, cluster, report) in informer.dataset_work.caches_in(namespace) {
             let native = report.filter(|report| report.engine.is_empty());
             found.entry(dataset).or_default().extend(native.map(|report| (cluster.to_owned(), Share::of(report))));
@@ -58,7 +59,8 @@ pub(super) async fn tick(context: &PlannerContext, informer: &mut InformerCache)
     }
     let mut outdated = Vec::new();
     for at in informer.quotas.all() {
-        let (spec, namespace) = (&at.value.spec, &at.value.metadata.namespace);
+        let spec = &at.value.spec;
+        let namespace = &at.value.metadata.namespace;
         let storage_bytes = spec.storage_bytes.map(|_| informer.datasets.stored_by(namespace));
         let cache_bytes = spec.cache_bytes.map(|_| with_shares(informer, namespace, |all| all.total));
         let known = at.value.status.as_ref();

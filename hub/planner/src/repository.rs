@@ -16,7 +16,8 @@ pub(super) async fn reconcile(
     name: &str,
 ) -> Result<(), ObjectError> {
     let owner = repository_owner(name);
-    let (mut change, mut work) = (Change::default(), None);
+    let mut change = Change::default();
+    let mut work = None;
     if let Some(current) = informer.repositories.get(name) {
         let assigned = assignments!(informer, &owner, Repository).next();
         let backups = informer.operations.of_kind::<DataBackup>().filter(|backup| backup.spec.repository == name);

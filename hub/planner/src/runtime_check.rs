@@ -74,7 +74,8 @@ async fn stored_runtimes(objects: &Objects, dataset: &Dataset) -> Result<Vec<Run
     // saves a round trip to the leader.
     let is_readable = dataset.spec.unsupported_mount().is_none();
     let consistency = if is_readable { Consistency::Stale } else { Consistency::Linearizable };
-    let (name, mut all) = (&dataset.metadata.name, Vec::new());
+    let name = &dataset.metadata.name;
+    let mut all = Vec::new();
     for kind in RUNTIMES {
         if let Some(stored) = objects.store.get(&kind.key(&dataset.metadata.namespace, name), consistency).await?
             && let Ok(object) = serde_json::from_slice::<Value>(&stored.value)

@@ -22,7 +22,8 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
     let objects = &context.objects;
     let (mut informer, mut watch) = InformerCache::follow(objects, operations::decoders(operations::KINDS)).await?;
     info!("informer cache synced with the store");
-    let (mut leadership, mut queued_since) = (objects.store.leadership(), Instant::now());
+    let mut leadership = objects.store.leadership();
+    let mut queued_since = Instant::now();
     let term = loop {
         let events = tokio::select! {
             biased;
@@ -30,7 +31,8 @@ pub(super) async fn until_elected(context: &PlannerContext) -> Result<(u64, Info
             events = watch.next() => events.map_err(watching)?,
         };
         if queued_since.elapsed() > QUEUE_LIFETIME {
-            (informer.work_queue, queued_since) = (WorkQueue::default(), Instant::now());
+            informer.work_queue = WorkQueue::default();
+            queued_since = Instant::now();
         }
         events.iter().for_each(|event| informer.apply(objects, event));
         if watch.revision() >= objects.store.revision() {

@@ -77,7 +77,8 @@ impl Interval {
 
     fn clock(text: &str) -> Option<Self> {
         let mut parts = text.strip_prefix('-').unwrap_or(text).splitn(3, ':');
-        let (hours, minutes): (u32, u8) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let hours: u32 = parts.next()?.parse().ok()?;
+        let minutes: u8 = parts.next()?.parse().ok()?;
         let seconds = whole((parts.next().unwrap_or("0").parse::<f64>().ok()? * 1e6).round())?;
         let total = (i64::from(hours) * 60 + i64::from(minutes)).checked_mul(MINUTE)?.checked_add(seconds)?;
         Some(Self::new(0, 0, if text.starts_with('-') { -total } else { total }))
@@ -100,7 +101,8 @@ impl Interval {
     /// into time.
     pub fn scale(self, apply: impl Fn(f64) -> f64) -> Option<Self> {
         let tidy = |number: f64| (number * 1e6).round_ties_even() / 1e6;
-        let (months, days) = (apply(self.months.into()), apply(self.days.into()));
+        let months = apply(self.months.into());
+        let days = apply(self.days.into());
         let more_days = tidy(months.fract() * 30.0);
         let seconds = tidy((days.fract() + more_days.fract()) * 86_400.0);
         let days = days.trunc() + more_days.trunc() + (seconds / 86_400.0).trunc();
@@ -116,7 +118,8 @@ impl Interval {
 
 impl fmt::Display for Interval {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut parts, mut plus) = (Vec::new(), "");
+        let mut parts = Vec::new();
+        let mut plus = "";
         for (count, name) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
             if count != 0 {
                 let sign = if count < 0 { "" } else { plus };

@@ -150,7 +150,8 @@ mod tests {
         let nulls = ", NULL".repeat(table.columns.len() - 1);
         let sql = format!("WITH n(i) AS (SELECT 0 UNION SELECT i + 1 FROM n LIMIT 2000) SELECT 'n' || i{nulls} FROM n");
         let database = rusqlite::Connection::open_in_memory().unwrap();
-        let (mut statement, mut writer) = (database.prepare(&sql).unwrap(), TableWriter::new(table, 16_000).unwrap());
+        let mut statement = database.prepare(&sql).unwrap();
+        let mut writer = TableWriter::new(table, 16_000).unwrap();
         let pushed = statement.query_map([], |row| Ok(writer.push(row).unwrap())).unwrap();
         let mut parts: Vec<Part> = pushed.filter_map(|part| part.unwrap()).collect();
         parts.push(writer.finish().unwrap());

@@ -105,7 +105,8 @@ impl Query {
             statement.raw_bind_parameter(number, value)?;
         }
         let Limits { rows: max_rows, bytes: max_bytes, .. } = self.limits;
-        let (mut bytes, mut memory) = (0, self.memory.empty(RESULTS));
+        let mut bytes = 0;
+        let mut memory = self.memory.empty(RESULTS);
         let mut rows = statement.raw_query();
         while let Some(row) = rows.next()? {
             if result.rows.len() == max_rows {

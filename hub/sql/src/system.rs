@@ -82,6 +82,7 @@ fn restrict(database: &mut Connection, query: &Query) -> rusqlite::Result<()> {
         AuthAction::Select | AuthAction::Read { .. } | AuthAction::Function { .. } => Authorization::Allow,
         _ => Authorization::Deny,
     }))?;
-    let (deadline, cancelled) = (Instant::now() + query.limits.time, query.cancelled.clone());
+    let deadline = Instant::now() + query.limits.time;
+    let cancelled = query.cancelled.clone();
     database.progress_handler(STEPS, Some(move || cancelled.load(Ordering::Relaxed) || Instant::now() >= deadline))
 }

@@ -221,7 +221,10 @@ fn from_binary(mut bytes: &[u8], info: &TypeInfo) -> Option<Value> {
 /// A binary `numeric`: the number of digits, the weight of the first, sign and scale, then the digits in base 10,000.
 fn numeric(mut bytes: &[u8]) -> Option<f64> {
     let mut next = || bytes.try_get_i16().ok().map(i32::from);
-    let (count, weight, sign, _scale) = (next()?, next()?, next()?, next()?);
+    let count = next()?;
+    let weight = next()?;
+    let sign = next()?;
+    let _scale = next()?;
     let sign = match sign {
         0 => "",
         0x4000 => "-",
@@ -273,7 +276,8 @@ fn text_array(text: &str, kind: Type, zone: &TimeZone) -> Option<String> {
     let mut items = Vec::new();
     while !rest.is_empty() {
         if let Some(quoted) = rest.strip_prefix('"') {
-            let (mut item, mut characters) = (String::new(), quoted.chars());
+            let mut item = String::new();
+            let mut characters = quoted.chars();
             loop {
                 match characters.next()? {
                     '"' => break,

@@ -159,7 +159,8 @@ pub(super) async fn relevant_clusters(
 
 /// Asks an agent to check the Storage and the next batch of its copies, and stores what has changed.
 async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthCheck) -> Result<(), ApiError> {
-    let (began, clusters) = (state.issuer.clock.now(), relevant_clusters(state, storage).await?);
+    let began = state.issuer.clock.now();
+    let clusters = relevant_clusters(state, storage).await?;
     let is_empty = storage.status.as_ref().is_none_or(|status| status.homes == 0 && status.outage.is_none());
     let cluster = match availability::choose_checker(storage, &clusters) {
         // The Storage has no copies and no outage, and its own agent is available, so there is nothing to find out.
@@ -189,7 +190,8 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
         Err(AgentRequestError::Problem { problem, .. }) => {
             // A single failure is not yet an outage. Check again at the next tick.
             let Some(since) = check.failing_since else {
-                (check.failing_since, check.next) = (Some(began), None);
+                check.failing_since = Some(began);
+                check.next = None;
                 return Ok(());
             };
             return record_outage(
@@ -204,7 +206,8 @@ async fn check_once(state: &ViewsState, storage: &Storage, check: &mut HealthChe
             return Err(ApiError::NotNow { message: error.to_string() });
         }
     };
-    (check.failing_since, check.found_change) = (None, false);
+    check.failing_since = None;
+    check.found_change = false;
     if check.files.len() > MAX_FILES {
         check.files.clear();
     }
@@ -321,7 +324,8 @@ async fn record_outage(state: &ViewsState, checked: &Storage, outage: Option<Out
     if reason(checked.outage()) == reason(outage.as_ref()) {
         return Ok(());
     }
-    let (meta, now) = (&checked.metadata, state.issuer.clock.now());
+    let meta = &checked.metadata;
+    let now = state.issuer.clock.now();
     let record = |storage: &mut Storage| {
         if (&storage.metadata.uid, storage.metadata.generation) != (&meta.uid, meta.generation) {
             return false;

@@ -62,7 +62,8 @@ pub(super) fn run<C: StorageController>(state: ViewsState) -> BoxFuture<'static,
                 _ = tick.tick() => {}
             }
             let Some(storages) = cache.if_leader(&state).await else { continue };
-            let (mut previous, now) = (std::mem::take(&mut slots), Instant::now());
+            let mut previous = std::mem::take(&mut slots);
+            let now = Instant::now();
             for storage in storages {
                 let key = C::key(storage);
                 let mut slot = previous.remove(&key).unwrap_or_else(|| Some(C::new(storage, now)));
@@ -71,7 +72,9 @@ pub(super) fn run<C: StorageController>(state: ViewsState) -> BoxFuture<'static,
                     && running.len() < C::CONCURRENCY
                     && let Some(mut controller) = slot.take()
                 {
-                    let (state, storage, key) = (&state, storage.clone(), key.clone());
+                    let state = &state;
+                    let storage = storage.clone();
+                    let key = key.clone();
                     running.push(Box::pin(async move {
                         controller.check(state, &storage).await;
                         (key, controller)

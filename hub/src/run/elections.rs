@@ -16,7 +16,8 @@ use crate::objects::Objects;
 const EVENTS: u64 = 32;
 
 pub(super) async fn report(store: HubStore, objects: Objects, clock: SharedClock) {
-    let (mut leadership, mut known) = (store.leadership(), None);
+    let mut leadership = store.leadership();
+    let mut known = None;
     loop {
         let (leader, term, is_self) = {
             let now = leadership.borrow_and_update();

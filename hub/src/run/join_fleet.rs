@@ -102,7 +102,8 @@ fn channel(address: String, config: Arc<ClientConfig>) -> Result<Channel, RunErr
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|_| RunError::Address { address: address.clone() })?;
     Ok(Connector::new(move || {
-        let (address, config) = (address.clone(), config.clone());
+        let address = address.clone();
+        let config = config.clone();
         async move { dial(&address, config).await }
     })
     .connect_lazily(&endpoint))

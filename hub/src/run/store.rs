@@ -170,7 +170,9 @@ async fn open_raft(
 ) -> Result<RaftStore, RunError> {
     let mut config = Config::new(record.node_id, &record.cluster_id, data_dir.store(), &record.advertise, PROJECTION);
     config.timings = timings;
-    (config.snapshot_after, config.keep_log, config.history) = (log.snapshot_after, log.keep, log.history);
+    config.snapshot_after = log.snapshot_after;
+    config.keep_log = log.keep;
+    config.history = log.history;
     data_dir.check_store()?;
     let store = RaftStore::open(config, Arc::new(dialler.clone())).await.map_err(RunError::Store)?;
     data_dir.record_store()?;
@@ -214,7 +216,9 @@ async fn open_etcd(
         }
         (Some(user), None, None) => return Err(RunError::NoEtcdPassword { user }),
     };
-    let (endpoints, ca, prefix) = (options.endpoints, options.ca, options.prefix);
+    let endpoints = options.endpoints;
+    let ca = options.ca;
+    let prefix = options.prefix;
     let config = fluvial_etcd::Config {
         settings: fluvial_etcd::Settings { endpoints, ca, identity, user, prefix },
         id: record.node_id,

@@ -41,7 +41,8 @@ impl Expired {
 
 /// Decides whether the holder of the expired certificate `leaf` may call `path`.
 pub(super) fn check(leaf: &Verified, path: &str, now: Timestamp, grace: Duration) -> Result<(), Expired> {
-    let (identity, at) = (leaf.identity.path(), leaf.not_after);
+    let identity = leaf.identity.path();
+    let at = leaf.not_after;
     let grace = SignedDuration::try_from(grace).unwrap_or(SignedDuration::MAX);
     if !leaf.identity.has_grace_period() {
         Err(Expired::NotRenewable { identity, at })

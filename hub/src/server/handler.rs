@@ -63,11 +63,13 @@ impl listen::RequestHandler for RequestHandler {
     }
 
     fn answer(&self, peer: &Peer, request: Request<Incoming>) -> Answer {
-        let (handler, peer) = (self.clone(), peer.clone());
+        let handler = self.clone();
+        let peer = peer.clone();
         Box::pin(async move {
             let started = tokio::time::Instant::now();
             let is_grpc = is_grpc(request.uri().path(), request.headers());
-            let (method, uri) = (request.method().clone(), request.uri().clone());
+            let method = request.method().clone();
+            let uri = request.uri().clone();
             let mut origin = Origin::new(&peer);
             let response = match handler.admit(&peer, &mut origin, request).await {
                 Ok((router, request)) => {

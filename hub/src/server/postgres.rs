@@ -96,13 +96,15 @@ impl User for TokenUser {
         // A linearizable read makes sure that this hub has applied every acknowledged write before the query runs.
         let fresh = api.objects.store.get("/registry", Consistency::Linearizable).await;
         fresh.map_err(|error| SqlError::new(state::CANNOT_CONNECT_NOW, chain(&error)))?;
-        let (translation, cancelled, filter) =
-            (query.translation.clone(), query.cancelled.clone(), RowFilter::of(rights, &self.caller));
+        let translation = query.translation.clone();
+        let cancelled = query.cancelled.clone();
+        let filter = RowFilter::of(rights, &self.caller);
         let catalog = api.catalog.for_user(self.memory());
         let read =
             catalog.read_translated(translation, &filter, cancelled, move |statement| Ok(query.collect(statement)?));
         let mut result = read.await.map_err(sql_error)??;
-        let (rights, caller) = (rights.clone(), self.caller.clone());
+        let rights = rights.clone();
+        let caller = self.caller.clone();
         result.still_visible = Some(StillVisible(Arc::new(move || RowFilter::of(&rights, &caller).covers(&filter))));
         Ok(result)
     }

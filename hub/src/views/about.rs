@@ -121,8 +121,14 @@ async fn add_contents(
     let Some(status) = &dataset.status else { return Ok(()) };
     if let Some(described) = if query.version.is_some() { shown } else { status.described_version() } {
         match read(state, described).await? {
-            Some(Ok(contents)) => (about.contents_version, about.contents) = (Some(described.number), Some(contents)),
-            Some(Err(why)) => (about.contents_state, about.contents_message) = (Availability::Unavailable, why),
+            Some(Ok(contents)) => {
+                about.contents_version = Some(described.number);
+                about.contents = Some(contents);
+            }
+            Some(Err(why)) => {
+                about.contents_state = Availability::Unavailable;
+                about.contents_message = why;
+            }
             None => {}
         }
     }

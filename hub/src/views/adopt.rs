@@ -97,7 +97,8 @@ pub(crate) async fn inventory_page(
     (id, page): (&str, u32),
     dry_run: bool,
 ) -> Result<InventoryPage, ApiError> {
-    let (cluster, meta) = (&storage.spec.cluster, &storage.metadata);
+    let cluster = &storage.spec.cluster;
+    let meta = &storage.metadata;
     let not_now = |message: String| ApiError::NotNow { message };
     let needed = [features::DESCRIPTIONS.to_owned()];
     if let Some(message) = clusters.get(cluster).and_then(|it| features::cluster_too_old(it, &needed)) {
@@ -200,7 +201,8 @@ impl Adopter<'_> {
 
     /// Completes a new dataset, and returns the transaction that creates it. Its namespace is created if it is missing.
     async fn admit(&self, dataset: &mut Dataset) -> Result<Txn, ApiError> {
-        let (info, clock) = (&Dataset::INFO, &self.state.issuer.clock);
+        let info = &Dataset::INFO;
+        let clock = &self.state.issuer.clock;
         begin(&mut dataset.metadata, clock.now());
         let creator = self.extensions.get::<Caller>().and_then(Caller::user_info).map(|who| who.user.to_owned());
         dataset.metadata.annotations.extend(creator.map(|user| (CREATOR.to_owned(), user)));

@@ -140,7 +140,8 @@ async fn token(state: &ViewsState, user: &Stored<User>, life: Duration, origin: 
     txn.audit.push(entry);
     match state.objects.store.txn(txn).await? {
         TxnOutcome::Committed { .. } => {
-            let (token, ca) = (secret.text(), state.issuer.roots());
+            let token = secret.text();
+            let ca = state.issuer.roots();
             let answer =
                 json!({ "token": token.expose_secret(), "ca": ca, "id": secret.id(), "expiresAt": expires_at });
             Ok((StatusCode::CREATED, axum::Json(answer)).into_response())
@@ -166,7 +167,8 @@ pub(super) async fn revoke(
     let own = tokens.into_iter().filter(|token| token.object.spec.user == name);
     ops.extend(own.map(|token| Op::Delete { key: token.object.key() }));
     let taken = ops.len() - 1;
-    let (origin, (_, rights)) = (Origin::of(request.extensions()), caller(request.extensions()));
+    let origin = Origin::of(request.extensions());
+    let (_, rights) = caller(request.extensions());
     let entry =
         origin.entry(&AuditAction::of_fleet("revoke", "certificates", &identity.path()), 200, state.issuer.clock.now());
     // Transactions are limited in size, so delete many tokens in batches.

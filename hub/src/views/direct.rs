@@ -110,7 +110,8 @@ async fn endpoints(state: &ViewsState, agents: &[Candidate], named: &str) -> Vec
 /// Awaits the questions concurrently and returns the answers in the same order. After the first answer, the others get
 /// only [`STRAGGLER_TIMEOUT`] to arrive.
 async fn without_stragglers<T>(questions: Vec<impl Future<Output = Option<T>>>) -> Vec<Option<T>> {
-    let (mut asked, mut found) = (FuturesUnordered::new(), Vec::new());
+    let mut asked = FuturesUnordered::new();
+    let mut found = Vec::new();
     for (at, question) in questions.into_iter().enumerate() {
         asked.push(async move { (at, question.await) });
         found.push(None);

@@ -34,7 +34,8 @@ pub(super) async fn erase(
     caller: Extensions,
 ) -> Result<Json<Erasure>, ApiError> {
     let options = Options::parse(query.as_deref())?;
-    let (path, is_dry_run) = (path(options.text("path"))?, options.dry_run()?);
+    let path = path(options.text("path"))?;
+    let is_dry_run = options.dry_run()?;
     if path.is_root() {
         return Err(ApiError::BadRequest("`path` must name the file or directory to erase".to_owned()));
     }
@@ -42,7 +43,8 @@ pub(super) async fn erase(
         let found = state.objects.get::<Dataset>(&namespace, &name, Consistency::Linearizable).await?;
         found.ok_or_else(|| ApiError::NotFound(subject(&name)))
     };
-    let (roots, mut rewritten) = (erasure::roots(&get().await?.object.status.unwrap_or_default()), BTreeMap::new());
+    let roots = erasure::roots(&get().await?.object.status.unwrap_or_default());
+    let mut rewritten = BTreeMap::new();
     for root in &roots {
         let Some((built, blocks)) = rewrite(&state, *root, &path).await? else { continue };
         if !is_dry_run {
@@ -78,9 +80,11 @@ pub(super) async fn erase(
 
 /// A manifest without `path`, and its new blocks. `None` if it does not have the path.
 async fn rewrite(state: &ViewsState, root: Root, path: &RelativePath) -> Result<Option<(Built, Vec<Bytes>)>, ApiError> {
-    let (get, path) = (state.blocks.getter(), path.clone());
+    let get = state.blocks.getter();
+    let path = path.clone();
     let rewritten = reading(state, move || {
-        let (edits, blocks) = (removal(root, &path, MAX_ENTRIES, &get)?, RefCell::new(Vec::new()));
+        let edits = removal(root, &path, MAX_ENTRIES, &get)?;
+        let blocks = RefCell::new(Vec::new());
         if edits.len() > MAX_ENTRIES {
             let message = format!("{:?} has more than {MAX_ENTRIES} entries: erase it in parts", path.as_str());
             return Ok(Err(ApiError::BadRequest(message)));

@@ -148,7 +148,8 @@ async fn follow(state: &ViewsState, root: Root, path: RelativePath) -> Result<(R
         Ok(Item::Symlink { .. }) | Err(ApiError::NoSuchFile { .. } | ApiError::BadRequest(_)) => {}
         found => return Ok((path, found?)),
     }
-    let (get, link) = (state.blocks.getter(), path.clone());
+    let get = state.blocks.getter();
+    let link = path.clone();
     let path = tree::reading(state, move || links::resolve(root, &link, &get)).await?.unwrap_or(path);
     let item = tree::look_up(state, root, &path).await?;
     Ok((path, item))
@@ -287,7 +288,8 @@ impl Reading {
 
     async fn chunk_from(&self, supplier: &Supplier) -> Result<Bytes, FileError> {
         let request = supplier.request.get_or_try_init(|| self.request(supplier)).await.map_err(Box::new)?;
-        let (offset, continued) = (self.left.start, self.continued);
+        let offset = self.left.start;
+        let continued = self.continued;
         let length = u32::try_from(self.left.end - offset).unwrap_or(CHUNK).min(CHUNK);
         let question = Question::ReadFile(v1::ReadFile { offset, length, continued, ..request.clone() });
         let data = ask(&self.state, &supplier.cluster, question).await?;
@@ -305,10 +307,12 @@ impl Reading {
     }
 
     async fn request(&self, supplier: &Supplier) -> Result<v1::ReadFile, ApiError> {
-        let (objects, source) = (&self.state.objects, &supplier.source);
+        let objects = &self.state.objects;
+        let source = &supplier.source;
         let endpoints = self.permit.confine(&supplier.cluster, &source.endpoints)?;
         let endpoints = lend(objects, &supplier.cluster, &endpoints).await?;
-        let (mut secrets, mut others) = (secrets(objects, &source.endpoints).await?, Vec::new());
+        let mut secrets = secrets(objects, &source.endpoints).await?;
+        let mut others = Vec::new();
         if supplier.has_fallbacks
             && let Some(cluster) = objects.get::<Cluster>("", &supplier.cluster, Consistency::Stale).await?
         {
@@ -326,7 +330,8 @@ impl Reading {
 
     /// Chooses the error to return when all suppliers have failed. `errors` has one error for each supplier.
     fn failure(&self, errors: Vec<FileError>) -> ApiError {
-        let (mut unchanged, mut first): (Vec<&Source>, _) = (self.sources.iter().collect(), None);
+        let mut unchanged: Vec<&Source> = self.sources.iter().collect();
+        let mut first = None;
         for (at, (supplier, error)) in self.suppliers.iter().zip(errors).enumerate() {
             match error {
                 FileError::Hub(refusal) if at == 0 => return *refusal,

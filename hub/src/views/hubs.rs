@@ -55,7 +55,9 @@ pub(super) async fn list(State(state): State<ViewsState>, RawQuery(query): RawQu
                 Err(status) if status.message() == Starting::MESSAGE => ("NotReady", None, None),
                 Err(_) => ("Unreachable", None, None),
             };
-            (item["state"], item["version"], item["lag"]) = (json!(state), json!(version), json!(lag));
+            item["state"] = json!(state);
+            item["version"] = json!(version);
+            item["lag"] = json!(lag);
         }
     }
     axum::Json(json!({

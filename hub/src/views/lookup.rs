@@ -63,7 +63,8 @@ pub(super) async fn comparable_version(
         };
         ["diff", "tree"].into_iter().any(|subresource| allowed(caller, Verb::Get, on(subresource), None).is_ok())
     };
-    let (prefix, mut found) = (Dataset::INFO.key(namespace, ""), false);
+    let prefix = Dataset::INFO.key(namespace, "");
+    let mut found = false;
     visit_all(&*objects.store, &prefix, Consistency::Stale, |page| {
         let permitted = page.iter().filter(|kv| kv.key.strip_prefix(&prefix).is_some_and(may_compare));
         let mut statuses = permitted.filter_map(|kv| objects.decode::<Dataset>(kv).ok()?.object.status);

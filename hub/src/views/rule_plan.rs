@@ -139,14 +139,17 @@ pub(super) async fn plan(
         objects.list::<Storage>(Consistency::Stale).await?.into_iter().map(|it| it.object).chain(given_storages),
     );
     let links = by_name(objects.list::<Link>(Consistency::Stale).await?.into_iter().map(|it| it.object));
-    let (clusters, now) = (by_name(clusters(objects, true).await?), state.issuer.clock.now());
+    let clusters = by_name(clusters(objects, true).await?);
+    let now = state.issuer.clock.now();
 
     // Each planned copy takes room in its Storage, which the following datasets then cannot use.
     let used = storages.iter().map(|(name, it)| (name.clone(), it.allocated_bytes()));
     let used = RefCell::new(used.collect::<BTreeMap<String, u64>>());
     let used_bytes = |storage: &str| used.borrow().get(storage).copied().unwrap_or_default();
     for dataset in &selected {
-        let (storages, clusters, steady_since) = (&storages, &clusters, Some(now));
+        let storages = &storages;
+        let clusters = &clusters;
+        let steady_since = Some(now);
         let rules: Vec<&CopyRule> = others.iter().filter(|it| it.spec.datasets.includes(&dataset.metadata)).collect();
         let inputs = Inputs {
             dataset,

@@ -172,7 +172,8 @@ impl Writable {
     }
 
     async fn remote(&self, (endpoint, inside): (&Endpoint, RelativePath)) -> Result<Box<Remote>, ApiError> {
-        let (objects, meta) = (&self.state.objects, &self.dataset.metadata);
+        let objects = &self.state.objects;
+        let meta = &self.dataset.metadata;
         if let Some(why) = fluvial_model::tenancy::detached::refusal(&self.dataset) {
             return Err(self.read_only(&why));
         }
@@ -211,7 +212,8 @@ impl Writable {
         if access(&self.dataset.spec.access_modes) != WriteAccess::Once {
             return Ok(());
         }
-        let (objects, mut writers) = (&self.state.objects, Vec::new());
+        let objects = &self.state.objects;
+        let mut writers = Vec::new();
         let prefix = DatasetMount::INFO.namespace_prefix(&self.dataset.metadata.namespace);
         visit_all(&*objects.store, &prefix, Consistency::Linearizable, |page| {
             let mounts = page.iter().filter_map(|kv| Some(objects.decode::<DatasetMount>(kv).ok()?.object));
@@ -219,7 +221,8 @@ impl Writable {
         })
         .await?;
         writers.first().map_or(Ok(()), |mount| {
-            let (name, cluster) = (&mount.metadata.name, &mount.spec.cluster);
+            let name = &mount.metadata.name;
+            let cluster = &mount.spec.cluster;
             Err(self
                 .read_only(&format!("it is ReadWriteOnce, and mount \"{name}\" on cluster \"{cluster}\" writes to it")))
         })
@@ -227,7 +230,8 @@ impl Writable {
 
     /// How a change appears in the audit log.
     fn audited(&self, call: &Call) -> AuditAction {
-        let (verb, meta) = (if *call == Call::Remove { "delete" } else { "update" }, &self.dataset.metadata);
+        let verb = if *call == Call::Remove { "delete" } else { "update" };
+        let meta = &self.dataset.metadata;
         let action = AuditAction::of_fleet(verb, "datasets/source", &meta.name);
         AuditAction { api_group: Dataset::INFO.group.to_owned(), namespace: meta.namespace.clone(), ..action }
     }
@@ -265,7 +269,8 @@ impl Writable {
     }
 
     async fn count(&self, source: &Endpoint) -> Result<u64, ApiError> {
-        let (meta, deadline) = (&self.dataset.metadata, Instant::now() + HOLD_TIMEOUT);
+        let meta = &self.dataset.metadata;
+        let deadline = Instant::now() + HOLD_TIMEOUT;
         let unconfirmed =
             |why: String| ApiError::Timeout { message: format!("the change was made, but is not confirmed: {why}") };
         while Instant::now() < deadline {
@@ -289,7 +294,8 @@ pub(super) async fn list(
     Path(names): Names,
     Query(query): Query<TreeQuery>,
 ) -> Result<Json<Listing>, ApiError> {
-    let (writable, path) = (Writable::open(&state, &names).await?, path(Some(&query.path))?);
+    let writable = Writable::open(&state, &names).await?;
+    let path = path(Some(&query.path))?;
     let below = writable.sources.names_below(&path);
     if !below.is_empty() {
         let names = if query.stat { [path.name().unwrap_or_default().to_owned()].into() } else { below };
@@ -342,7 +348,8 @@ pub(super) async fn put(
     let size = if is_whole { size.or(body.size_hint().exact()) } else { size };
     let mode = mode.map(parse).transpose()?;
     let mut upload = Upload::at(upload, offset, NewFile { size, mode, exclusive });
-    let (mut frames, mut used) = (body.into_data_stream(), None);
+    let mut frames = body.into_data_stream();
+    let mut used = None;
     let written = Box::pin(async {
         let remote = used.insert(Writable::open(&state, &names).await?.replaceable(&path).await?);
         let last = remote.send_all_but_last(&mut upload, &mut frames).await?;
@@ -397,7 +404,8 @@ pub(super) async fn make_directory(
     Query(query): Query<PathQuery>,
     extensions: Extensions,
 ) -> Result<Json<Value>, ApiError> {
-    let (writable, path) = (Writable::open(&state, &names).await?, path(Some(&query.path))?);
+    let writable = Writable::open(&state, &names).await?;
+    let path = path(Some(&query.path))?;
     if !writable.sources.names_below(&path).is_empty() {
         return Ok(Json(json!({ "change": 0 })));
     }

@@ -84,7 +84,8 @@ fn readiness(answer: &Value) -> Readiness {
 /// store is ignored, because a later check stores its own result.
 async fn record(state: &ViewsState, checked: &Storage, found: &Readiness) {
     const ATTEMPTS: usize = 4;
-    let (objects, metadata) = (&state.objects, &checked.metadata);
+    let objects = &state.objects;
+    let metadata = &checked.metadata;
     for _ in 0..ATTEMPTS {
         let Ok(Some(held)) = objects.get::<Storage>("", &metadata.name, Consistency::Linearizable).await else {
             return;
@@ -110,7 +111,8 @@ async fn ask_agent(
     full: bool,
 ) -> Result<Value, ApiError> {
     let uri = Uri::parse(&storage.spec.uri).map_err(|error| ApiError::Internal { message: error.to_string() })?;
-    let (own, cluster) = (&storage.spec.cluster, cluster.unwrap_or(&storage.spec.cluster));
+    let own = &storage.spec.cluster;
+    let cluster = cluster.unwrap_or(&storage.spec.cluster);
     if uri.is_local() && cluster != own {
         return Err(ApiError::BadRequest(format!("only cluster \"{own}\" reaches {uri}")));
     }
@@ -128,7 +130,8 @@ async fn ask_agent(
         full,
         ..CheckStorage::default()
     };
-    let (mut report, mut cannot_delete) = (CheckReport::default(), false);
+    let mut report = CheckReport::default();
+    let mut cannot_delete = false;
     let (writable, message) = match ask(state, cluster, Question::CheckStorage(question)).await {
         Ok(data) => {
             // An older agent only writes and deletes a file, and sends an empty reply instead of a report.

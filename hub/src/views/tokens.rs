@@ -46,7 +46,8 @@ pub(super) async fn create(
         };
         allowed(&extensions, Verb::Create, on, None)?;
     }
-    let (origin, act) = (Origin::of(&extensions), AuditAction::of_fleet("create", "jointokens", ""));
+    let origin = Origin::of(&extensions);
+    let act = AuditAction::of_fleet("create", "jointokens", "");
     let objects = state.objects.recorded(&origin, act, 201, &state.issuer.clock);
     let pin = state.issuer.keys.trust().issuing.spki_pin();
     let minted = mint(&objects, &state.issuer.clock, pin, &request).await.map_err(refused)?;

@@ -96,7 +96,8 @@ pub(super) async fn reading<T: Send + 'static>(
 
 /// Looks up the entry at `path` in the version `root`.
 pub(super) async fn look_up(state: &ViewsState, root: Root, path: &RelativePath) -> Result<Item, ApiError> {
-    let (get, owned) = (state.blocks.getter(), path.clone());
+    let get = state.blocks.getter();
+    let owned = path.clone();
     let found = reading(state, move || lookup(root, &owned, &get)).await?;
     found.ok_or_else(|| ApiError::NoSuchFile { path: path.as_str().to_owned() })
 }
@@ -124,7 +125,9 @@ pub(super) async fn list(
         return Ok(axum::Json(answer).into_response());
     }
     let limit = query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
-    let (get, place, after) = (state.blocks.getter(), directory.clone(), query.after.filter(|name| !name.is_empty()));
+    let get = state.blocks.getter();
+    let place = directory.clone();
+    let after = query.after.filter(|name| !name.is_empty());
     // One extra entry shows whether there is another page.
     let mut found = reading(&state, move || list_tree(root, &place, after.as_deref(), limit + 1, &get)).await?;
     let more = found.len() > limit;

@@ -96,7 +96,8 @@ impl Remote {
         }
         let secrets = secrets(&state.objects, std::slice::from_ref(endpoint)).await?;
         let endpoint = lend(&state.objects, cluster, std::slice::from_ref(endpoint)).await?.remove(0);
-        let (state, cluster) = (state.clone(), cluster.to_owned());
+        let state = state.clone();
+        let cluster = cluster.to_owned();
         Ok(Box::new(Self { state, cluster, dataset, endpoint, path, secrets }))
     }
 
@@ -105,7 +106,9 @@ impl Remote {
             return Err(ApiError::Forbidden { subject: None, message });
         }
         let is_final = matches!(call, Call::Write { commit: true, .. } | Call::Remove | Call::Rename { .. });
-        let (dataset, endpoint, path) = (self.dataset.clone(), self.endpoint.clone(), self.path.as_str().to_owned());
+        let dataset = self.dataset.clone();
+        let endpoint = self.endpoint.clone();
+        let path = self.path.as_str().to_owned();
         let request = json!(Request { dataset, endpoint, path, call }).to_string().into();
         let question = Question::SourceCall(SourceCall { request, secrets: self.secrets.clone(), data });
         Box::pin(ask(&self.state, &self.cluster, question)).await.map_err(|error| self.explain(error, is_final))
@@ -152,7 +155,8 @@ impl Remote {
         upload: &mut Upload,
         frames: &mut BodyDataStream,
     ) -> Result<Bytes, ApiError> {
-        let (mut chunk, mut sent) = (Vec::new(), FuturesOrdered::new());
+        let mut chunk = Vec::new();
+        let mut sent = FuturesOrdered::new();
         loop {
             let frame = tokio::select! {
                 Some(answer) = sent.next() => match answer {

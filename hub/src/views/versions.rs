@@ -177,7 +177,8 @@ pub(super) async fn update(
     (verb, resource): (&str, &str),
     edit: &(dyn Fn(&mut Dataset) -> Result<u64, Refusal> + Sync),
 ) -> Result<Json<VersionInfo>, ApiError> {
-    let (api_group, action) = (DATA_GROUP.to_owned(), AuditAction::of_fleet(verb, resource, &name));
+    let api_group = DATA_GROUP.to_owned();
+    let action = AuditAction::of_fleet(verb, resource, &name);
     let action = AuditAction { api_group, namespace: namespace.clone(), ..action };
     let objects = state.objects.recorded(&Origin::of(caller), action, 200, &state.issuer.clock);
     for attempt in 0..ATTEMPTS {

@@ -313,7 +313,8 @@ mod tests {
     #[test]
     fn files_that_vanish_during_a_listing_do_not_hide_the_others() {
         let directory = tempfile::tempdir().unwrap();
-        let (held, passing) = (directory.path().join("held"), directory.path().join("passing"));
+        let held = directory.path().join("held");
+        let passing = directory.path().join("passing");
         fs::write(held, "").unwrap();
         std::thread::scope(|scope| {
             let other = scope

@@ -48,7 +48,8 @@ struct Content {
 impl Content {
     fn own(exclusive: bool) -> Self {
         let hostname = hostname();
-        let (uid, gid) = (nix::unistd::getuid().as_raw(), nix::unistd::getgid().as_raw());
+        let uid = nix::unistd::getuid().as_raw();
+        let gid = nix::unistd::getgid().as_raw();
         let username = "fluvial".to_owned();
         Self { time: Timestamp::now(), exclusive, hostname, username, pid: std::process::id(), uid, gid }
     }

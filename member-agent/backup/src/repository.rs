@@ -212,7 +212,8 @@ impl Repository {
             if let (Some(indexed), Some(dataset)) = (&indexed, &summary.dataset) {
                 // An unreadable snapshot is listed without its root; `check` reports the cause.
                 if let Ok(Some(entry)) = entry(indexed, snapshot, dataset, self.backend()) {
-                    (summary.files, summary.bytes) = (entry.totals.files, entry.totals.bytes);
+                    summary.files = entry.totals.files;
+                    summary.bytes = entry.totals.bytes;
                     summary.root = Some(entry.root);
                 }
             }
@@ -248,7 +249,8 @@ impl Repository {
         dataset: &Dataset,
         incarnations: &BTreeMap<String, Incarnation>,
     ) -> Result<SnapshotFile, BackupError> {
-        let (backend, summary) = (self.backend().to_owned(), wanted.to_owned());
+        let backend = self.backend().to_owned();
+        let summary = wanted.to_owned();
         let mut all = self.all()?;
         let own = |snapshot: &SnapshotFile| Dataset::of_tags(&snapshot.tags).as_ref() == Some(dataset);
         let has_own = all.iter().any(own);

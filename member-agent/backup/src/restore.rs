@@ -89,7 +89,8 @@ pub fn restore(job: Restore, ctx: CopyContext) -> BoxFuture<'static, Result<Rest
         let handle = Handle::current();
         let cancel = ctx.cancel.child_token();
         let guard = cancel.clone().drop_guard();
-        let (asked, blocks) = (job.clone(), ctx.blocks.clone());
+        let asked = job.clone();
+        let blocks = ctx.blocks.clone();
         let opened = fluvial_runtime::spawn_blocking(move || open(&asked, &blocks, &handle, cancel)).await;
         let opened = opened.map_err(|_| TransferError::Cancelled { op: "restore" })??;
         let source = SourceMount { path: RelativePath::root(), location: job.repository.location.clone() };
@@ -159,7 +160,8 @@ fn open(job: &Restore, blocks: &BlockStore, handle: &Handle, cancel: Cancellatio
     let mut summary = summarize(&snapshot);
     let mut lacks = Summary::default();
     if let (Some(owner), Some(entry)) = (&owner, &entry) {
-        (summary.files, summary.bytes) = (entry.totals.files, entry.totals.bytes);
+        summary.files = entry.totals.files;
+        summary.bytes = entry.totals.bytes;
         summary.root = Some(entry.root.clone());
         lacks = saved_report(&repository, &indexed, &snapshot, owner, &job.paths, blocks)?;
     }
@@ -215,7 +217,9 @@ fn top(
 /// A snapshot records the absolute path, but its tree has only the components given on restic's command line: a suffix
 /// of that path, or none for `.`.
 fn foreign_top(indexed: &Indexed, root: TreeId, path: &Path, backend: &str) -> Result<Top, BackupError> {
-    let (mut top, mut tree, mut typed) = (Top { tree: root, mode: None }, root, PathBuf::new());
+    let mut top = Top { tree: root, mode: None };
+    let mut tree = root;
+    let mut typed = PathBuf::new();
     for _ in path.components().skip(1) {
         let nodes = read_directory(indexed, tree, backend)?;
         let [only] = nodes.as_slice() else { break };
@@ -243,7 +247,8 @@ fn select(
     backend: &str,
 ) -> Result<Option<Root>, BackupError> {
     let digested = digests.is_some();
-    let (selection, mut missing) = (Selection::new(paths), BTreeSet::from_iter(paths));
+    let selection = Selection::new(paths);
+    let mut missing = BTreeSet::from_iter(paths);
     let mut builder = TreeBuilder::new(|_, bytes| put(bytes));
     // Digests are stored in path order for all files, so walk the whole tree.
     let all = if digested { Selection::default() } else { selection.clone() };

@@ -110,7 +110,8 @@ pub fn save<'a>(
     async move {
         let handle = Handle::current();
         let scratch = blocks.scratch()?;
-        let (blocks, child) = (blocks.clone(), cancel.child_token());
+        let blocks = blocks.clone();
+        let child = cancel.child_token();
         // Stop the backup's threads if this future is dropped.
         let guard = child.clone().drop_guard();
         let run = move || run(job, scratch.path(), blocks, meter, handle, child);
@@ -329,7 +330,8 @@ fn written_before(
         |_| BackupError::Damaged { backend: backend.to_owned(), what: format!("root {:?} of an entry", entry.root) };
     let root: Root = entry.root.parse().map_err(damaged)?;
     let mut snapshot = summarize(&written);
-    (snapshot.files, snapshot.bytes) = (entry.totals.files, entry.totals.bytes);
+    snapshot.files = entry.totals.files;
+    snapshot.bytes = entry.totals.bytes;
     snapshot.root = Some(entry.root.clone());
     let files = saved_report(repository, indexed, &written, &job.dataset, &[], blocks)?;
     Ok(Some(Saved { snapshot, root, totals: entry.totals, bytes_read: 0, files }))

@@ -89,12 +89,14 @@ async fn restic_respects_our_locks() {
     let bench = Bench::new().await;
     fs::write(bench.path("source/f"), noise(1, 1000)).unwrap();
     let source = bench.path("source").display().to_string();
-    let (target, handle) = (bench.target(), tokio::runtime::Handle::current());
+    let target = bench.target();
+    let handle = tokio::runtime::Handle::current();
     let hold = move |exclusive: bool, work: Box<dyn FnOnce() + Send>| {
         Repository::open(&target, &handle, CancellationToken::new())?.locked(exclusive, work)
     };
     let theirs = {
-        let (repository, source) = (bench.path("repository"), source.clone());
+        let repository = bench.path("repository");
+        let source = source.clone();
         move || crate::support::restic(&repository, PASSWORD, &["backup", &source])
     };
     let (answer, answered) = std::sync::mpsc::channel();
@@ -126,9 +128,13 @@ async fn cancelled_backup_leaves_no_snapshot_or_lock_and_can_be_retried() {
     for number in 0..40 {
         fs::write(source.join(format!("f{number}")), noise(number, 4 << 20)).unwrap();
     }
-    let (cancel, meter) = (CancellationToken::new(), Arc::new(fluvial_backup::Meter::default()));
+    let cancel = CancellationToken::new();
+    let meter = Arc::new(fluvial_backup::Meter::default());
     let running = tokio::spawn({
-        let (job, blocks, meter, cancel) = (bench.job(&source), bench.blocks.clone(), meter.clone(), cancel.clone());
+        let job = bench.job(&source);
+        let blocks = bench.blocks.clone();
+        let meter = meter.clone();
+        let cancel = cancel.clone();
         async move { save(job, &blocks, meter, cancel).await }
     });
     while meter.now()[0] < 5 {

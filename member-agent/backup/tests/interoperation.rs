@@ -192,7 +192,8 @@ async fn prune_applies_retention_and_frees_space() {
     }
     let full = bench.repository_bytes();
     let retention = Retention { last: Some(2), ..Retention::default() };
-    let (asked, other) = (retention.clone(), crate::support::dataset("other"));
+    let asked = retention.clone();
+    let other = crate::support::dataset("other");
     assert_eq!(bench.with_repository(move |repository| repository.prune(&asked, Some(&other))).await.unwrap(), 0);
     let forgotten = bench.with_repository(move |repository| repository.prune(&retention, None)).await.unwrap();
     assert_eq!(forgotten, 2);
@@ -243,7 +244,8 @@ async fn no_restore_gives_a_setuid_or_setgid_file() {
     let file = File { size: 1, mtime_ns: 0, mode: 0o6755, digest: Some(Digest::of(b"1")) };
     let mut tree = TreeBuilder::new(|_, bytes: Vec<u8>| bench.blocks.put(&bytes).map(drop));
     tree.push(&RelativePath::parse("tool").unwrap(), Entry::File(file)).unwrap();
-    let (root, path) = (tree.finish().unwrap().root, bench.path("by-restic/team/bert.fluvial/dataset.json"));
+    let root = tree.finish().unwrap().root;
+    let path = bench.path("by-restic/team/bert.fluvial/dataset.json");
     let mut entry: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     entry["root"] = root.to_string().into();
     fs::write(path, entry.to_string()).unwrap();

@@ -97,7 +97,9 @@ fn denied_if(is_denied: bool, path: &str) -> Result<(), TransferError> {
 #[tokio::test]
 async fn files_that_change_are_saved_whole_or_reported() {
     let bench = bench_with("busy gone large-busy large-gone large-once once still").await;
-    let (source, writes, reads) = (bench.path("source"), AtomicUsize::new(1), AtomicUsize::new(0));
+    let source = bench.path("source");
+    let writes = AtomicUsize::new(1);
+    let reads = AtomicUsize::new(0);
     let job = hooked(&bench, Detail::Full, move |name, offset| {
         let file = source.join(name);
         let size = file.metadata().map_or(0, |found| found.len() as usize);
@@ -244,7 +246,8 @@ async fn mirror_is_saved_as_its_version_describes_it() {
     fs::write(bench.path("source/foreign"), "theirs").unwrap();
     fs::File::open(bench.path("source/a")).unwrap().set_modified(UNIX_EPOCH).unwrap();
     let mut job = hooked(&bench, Detail::Tags, |name, _| denied_if(name == "foreign", name));
-    (job.source_root, job.dataset.name) = (Some(root), "other".into());
+    job.source_root = Some(root);
+    job.dataset.name = "other".into();
     let saved = run(&bench, job).await.unwrap();
     assert_eq!((saved.root, saved.bytes_read, saved.files), (root, 20, Summary::default()));
 }

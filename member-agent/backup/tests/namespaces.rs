@@ -24,7 +24,8 @@ async fn a_namespace_neither_restores_nor_displaces_the_snapshots_of_an_earlier_
         bench.run_restore(Restore { incarnations, ..bench.restore_job(&namespace.uid, snapshot, &[]) }).await
     };
     let first = Incarnation { created: Timestamp::UNIX_EPOCH, uid: "first".into() };
-    let (untagged, tagged) = (back_up(None).await, back_up(Some(&first)).await);
+    let untagged = back_up(None).await;
+    let tagged = back_up(Some(&first)).await;
     let second = Incarnation { created: Timestamp::now(), uid: "second".into() };
     restore(&first, &untagged).await.unwrap();
     for snapshot in ["latest", &untagged, &tagged] {

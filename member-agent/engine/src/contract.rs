@@ -419,7 +419,9 @@ async fn concurrent_readers_of_a_partial_file_see_the_right_bytes(open: Open) {
     let request = on_demand(bed.request("set", bed.version(&["large"], true)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
     let readers = (0..16_usize).map(|reader| {
-        let (engine, contents, root) = (engine.clone(), contents.clone(), request.root);
+        let engine = engine.clone();
+        let contents = contents.clone();
+        let root = request.root;
         tokio::spawn(async move {
             let file = engine.open("uid-set", root, &relative("large")).await.expect("the file should exist");
             for step in 0..40 {
@@ -450,7 +452,8 @@ async fn on_demand_files_are_evicted_unless_open(open: Open) {
     let request = on_demand(bed.request("set", bed.version(&names, true)));
     engine.prepare(&request).await.expect("the manifest blocks should be available");
     let open_one = |name: &'static str| {
-        let (engine, root) = (engine.clone(), request.root);
+        let engine = engine.clone();
+        let root = request.root;
         async move {
             let file = engine.open("uid-set", root, &relative(name)).await.expect("the file should exist");
             assert_eq!(read(&file, 0, 30).await.expect("the source is readable"), [name.as_bytes()[0]; 30]);

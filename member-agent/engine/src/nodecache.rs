@@ -235,7 +235,9 @@ impl Engine for NodeCache {
         others: &[CacheRequest],
         mounted: &[Root],
     ) -> Result<(), EngineError> {
-        let (request, others, mounted) = (request.clone(), others.to_vec(), mounted.to_vec());
+        let request = request.clone();
+        let others = others.to_vec();
+        let mounted = mounted.to_vec();
         maintenance::begin(&self.shared);
         self.blocking("prepare", move |shared| versions::prepare(shared, &request, &others, &mounted)).await
     }

@@ -42,7 +42,8 @@ impl AvroFile {
         keep_layout(&mut schema);
         let schema = Schema::parse_str(&schema.to_string())?;
         let marker = rest.split_off(..MARKER_BYTES).ok_or("it is truncated")?;
-        let (header, mut records) = (data[..data.len() - rest.len()].to_vec(), Vec::new());
+        let header = data[..data.len() - rest.len()].to_vec();
+        let mut records = Vec::new();
         let reader = GenericDatumReader::builder(&schema).build()?;
         while !rest.is_empty() {
             let (Value::Long(count), Value::Bytes(mut block)) =
@@ -65,7 +66,8 @@ impl AvroFile {
     }
 
     pub(crate) fn encode(&self) -> Parsed<Vec<u8>> {
-        let (mut data, writer) = (self.header.clone(), GenericDatumWriter::builder(&self.schema).build()?);
+        let mut data = self.header.clone();
+        let writer = GenericDatumWriter::builder(&self.schema).build()?;
         for records in self.records.chunks(RECORDS_PER_BLOCK) {
             let mut block = Vec::new();
             for record in records {
@@ -144,6 +146,7 @@ pub(crate) fn clear(record: &mut Value, name: &str) {
     if let Some(Value::Union(branch, value)) = slot(record, name)
         && **value != Value::Null
     {
-        (*branch, **value) = (u32::from(*branch == 0), Value::Null);
+        *branch = u32::from(*branch == 0);
+        **value = Value::Null;
     }
 }

@@ -65,8 +65,8 @@ pub(crate) fn for_each_value<T: DataType>(
     let Some(at) = columns.iter().position(|it| it.path().string() == column) else { return Ok(()) };
     for group in 0..file.num_row_groups() {
         let reader = T::get_column_reader(file.get_row_group(group)?.get_column_reader(at)?);
-        let (mut reader, mut values) =
-            (reader.ok_or_else(|| format!("the column {column} has the wrong type"))?, Vec::new());
+        let mut reader = reader.ok_or_else(|| format!("the column {column} has the wrong type"))?;
+        let mut values = Vec::new();
         while reader.read_records(BATCH_ROWS, Some(&mut Vec::new()), Some(&mut Vec::new()), &mut values)?.0 > 0 {
             values.drain(..).try_for_each(&mut each)?;
         }
@@ -76,7 +76,9 @@ pub(crate) fn for_each_value<T: DataType>(
 
 pub(crate) fn read_parquet(data: Bytes) -> Parsed<Positions> {
     const INCOMPLETE: &str = "a row lacks its file_path or pos";
-    let (file, mut all, mut positions) = (SerializedFileReader::new(data)?, Vec::new(), Positions::new());
+    let file = SerializedFileReader::new(data)?;
+    let mut all = Vec::new();
+    let mut positions = Positions::new();
     for_each_value::<Int64Type>(&file, "pos", |position| {
         all.push(position);
         Ok(())

@@ -37,7 +37,9 @@ pub fn check_delta(files: &dyn Files, log: &[String], root: &str) -> Result<Delt
         log.iter().filter(|path| version(path).is_none() || version(path) == first).cloned().collect();
     let mut uses_file_times = false;
     while let Some(path) = unread.pop() {
-        let (mut outside, mut has_time, mut is_managed) = (None, false, false);
+        let mut outside = None;
+        let mut has_time = false;
+        let mut is_managed = false;
         let visit = |column: &str, value: &str| {
             has_time |= column == TIME;
             is_managed |= column == FEATURES && BY_CATALOG.contains(&value);

@@ -56,7 +56,8 @@ impl<'a> Rewriter<'a> {
         if !self.exists(&path, is_needed)? {
             return Ok(Rewritten { uri: self.mapping.uri(&path), ..Rewritten::default() });
         }
-        let (old, new_path) = (self.files.read(&path)?, self.mapping.rewritten(&path));
+        let old = self.files.read(&path)?;
+        let new_path = self.mapping.rewritten(&path);
         let mut growth = 0_i64;
         let (data, bounds) = if matches!(kind, Kind::Deletes) {
             in_file(&path, deletes::rewrite(old, self.mapping))?

@@ -38,7 +38,8 @@ struct Metadata<'a> {
 
 impl<'a> Metadata<'a> {
     fn parse(path: &'a str, data: &[u8]) -> Parsed<Self> {
-        let (is_compressed, mut plain) = (data.starts_with(&[0x1f, 0x8b]), Vec::new());
+        let is_compressed = data.starts_with(&[0x1f, 0x8b]);
+        let mut plain = Vec::new();
         if is_compressed {
             MultiGzDecoder::new(data).take(MAX_JSON_BYTES).read_to_end(&mut plain)?;
         }
@@ -149,9 +150,11 @@ fn find_candidates<'a>(
 ) -> Result<(Vec<Metadata<'a>>, Vec<Relocated>), Error> {
     let mut paths: Vec<&String> = paths.iter().collect();
     paths.sort_by_key(|path| std::cmp::Reverse((version(path), *path)));
-    let (mut candidates, mut relocated) = (Vec::<Metadata<'a>>::new(), Vec::<Relocated>::new());
+    let mut candidates = Vec::<Metadata<'a>>::new();
+    let mut relocated = Vec::<Relocated>::new();
     // Track the files that appear in a later file's metadata log, and the highest version seen for each table uuid.
-    let (mut superseded, mut highest) = (BTreeSet::new(), HashMap::new());
+    let mut superseded = BTreeSet::new();
+    let mut highest = HashMap::new();
     // Without version numbers any file may be the current one, so all files are read.
     let has_numbers = paths.iter().all(|path| !is_unnumbered(split_name(path).1));
     let rank = |path: &str| if has_numbers { version(path) } else { 0 };
@@ -167,7 +170,8 @@ fn find_candidates<'a>(
                 Err(_) if candidates.iter().any(|it| version(it.path) > version(path)) => continue,
                 metadata => metadata?,
             };
-            let (json, written_to) = (&metadata.json, metadata.directory());
+            let json = &metadata.json;
+            let written_to = metadata.directory();
             if below(root, &written_to).as_deref() == directory.strip_suffix('/') {
                 match json["properties"][RELOCATED_FROM].as_str() {
                     None if candidates.is_empty() && relocated.is_empty() => return Ok((candidates, relocated)),
@@ -203,8 +207,10 @@ fn items<'a>(json: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Val
 }
 
 fn rewrite(files: &dyn Files, mut metadata: Metadata<'_>, version: u64, root: &str) -> Result<Relocated, Error> {
-    let (old, (directory, name)) = (metadata.directory(), split_name(metadata.path));
-    let (mapping, json) = (Mapping::new(&old, directory, root), &mut metadata.json);
+    let old = metadata.directory();
+    let (directory, name) = split_name(metadata.path);
+    let mapping = Mapping::new(&old, directory, root);
+    let json = &mut metadata.json;
     if !matches!(json["format-version"].as_u64(), Some(1 | 2)) {
         return Err(Error(format!("it has format version {}, and only 1 and 2 are supported", json["format-version"])));
     }

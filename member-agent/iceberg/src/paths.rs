@@ -51,7 +51,8 @@ impl<'a> Mapping<'a> {
             Some(rest) if old.starts_with("s3a://") => format!("s3a://{rest}"),
             _ => root.to_owned(),
         };
-        let (mut old, mut directory) = (components(old), names(directory).collect::<Vec<_>>());
+        let mut old = components(old);
+        let mut directory = names(directory).collect::<Vec<_>>();
         while old.len() > 2 && old.last() == directory.last() {
             old.pop();
             directory.pop();
@@ -62,7 +63,8 @@ impl<'a> Mapping<'a> {
     /// Converts a URI below the old or the new location to a path in the dataset.
     pub(crate) fn path(&self, uri: &str) -> Result<String, Error> {
         let all = components(uri);
-        let (at_old, at_new) = (all.strip_prefix(&self.old[..]), all.strip_prefix(&components(&self.root)[..]));
+        let at_old = all.strip_prefix(&self.old[..]);
+        let at_new = all.strip_prefix(&components(&self.root)[..]);
         match (at_old, at_new) {
             (Some(rest), _) if at_new.is_none_or(|other| rest.len() <= other.len()) => {
                 Ok([&self.directory[..], rest].concat().join("/"))
@@ -82,7 +84,8 @@ impl<'a> Mapping<'a> {
 
     /// The path for the rewritten form of a file. Its name has a hash of the new location, so a table can move again.
     pub(crate) fn rewritten(&self, path: &str) -> String {
-        let ((directory, name), mut place) = (split_name(path), flate2::Crc::new());
+        let (directory, name) = split_name(path);
+        let mut place = flate2::Crc::new();
         place.update(self.root.as_bytes());
         format!("{directory}{RELOCATED_PREFIX}{:08x}-{name}", place.sum())
     }

@@ -97,7 +97,9 @@ fn avro(codec: &str, fields: &Json, records: &[Json]) -> Vec<u8> {
 
 /// Two data files in different spellings, deletes of each kind, and a snapshot whose files are gone.
 fn table(codec: &str) -> Tree {
-    let (tree, a, b) = (Tree::default(), "s3a://old/lake/t/data/a", format!("{OLD}/data/b"));
+    let tree = Tree::default();
+    let a = "s3a://old/lake/t/data/a";
+    let b = format!("{OLD}/data/b");
     ["a", "b", "equal"].into_iter().for_each(|name| tree.put(&format!("t/data/{name}"), "rows"));
     tree.put("t/data/parquet", write_parquet(&[(a.to_owned(), vec![1, 5]), (b.clone(), vec![0])].into()).unwrap());
     let rows = [json!({ "file_path": b, "pos": 2 }), json!({ "file_path": a, "pos": 3 })];
@@ -183,7 +185,8 @@ fn paths_sizes_and_bounds_are_those_of_the_new_files() {
 // Promise: tables/repeatable
 #[test]
 fn a_run_that_is_killed_at_any_write_can_be_repeated() {
-    let (start, mut compressed) = (table("deflate"), flate2::write::GzEncoder::new(Vec::new(), Default::default()));
+    let start = table("deflate");
+    let mut compressed = flate2::write::GzEncoder::new(Vec::new(), Default::default());
     compressed.write_all(&start.read(CURRENT).unwrap()).unwrap();
     start.put("t/metadata/v9.gz.metadata.json", compressed.finish().unwrap());
     start.put("t/metadata/version-hint.text", "9\n");
@@ -273,7 +276,8 @@ fn absolute_paths_in_a_delta_log_are_found() {
         (vector("ab:/aqEH.-t@S}K{vb[*k^"), true),
         (vector("file:/t/deletion_vector_1.bin"), false),
     ] {
-        let (tree, log) = (Tree::default(), ["_delta_log/0.json".to_owned()]);
+        let tree = Tree::default();
+        let log = ["_delta_log/0.json".to_owned()];
         tree.put(&log[0], format!("{{}}\n{}\n", json!({ "add": add })));
         assert_eq!(check_delta(&tree, &log, NEW).is_ok(), can_move, "{add}");
     }
@@ -283,7 +287,8 @@ fn absolute_paths_in_a_delta_log_are_found() {
 #[test]
 fn a_delta_log_shows_a_catalog_and_whether_commits_have_times() {
     let check = |action: Json| {
-        let (tree, log) = (Tree::default(), ["_delta_log/0.json".to_owned()]);
+        let tree = Tree::default();
+        let log = ["_delta_log/0.json".to_owned()];
         tree.put(&log[0], action.to_string());
         check_delta(&tree, &log, NEW).map(|log| log.uses_file_times)
     };

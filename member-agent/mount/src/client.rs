@@ -249,7 +249,8 @@ impl Client {
             match self.ask(&link, |request| FromMount::Open { request, root, path }).await? {
                 Some(Answer::Opened { handle, opened, file }) => {
                     let file = file.map(|file| Arc::new(File::from(file)));
-                    let (link, complete) = (link.number, opened == OpenedAs::Complete);
+                    let link = link.number;
+                    let complete = opened == OpenedAs::Complete;
                     return Ok(AgentFileHandle { link, handle, opened, file, present_parts: Vec::new(), complete });
                 }
                 Some(_) => return Err(io::ErrorKind::InvalidData.into()),
@@ -367,7 +368,8 @@ impl Remote {
             if let Some(file) = cached_file() {
                 return Ok(Some(file));
             }
-            let (number, length) = (handle.number, end - offset);
+            let number = handle.number;
+            let length = end - offset;
             let fill = |request| FromMount::Fill { request, handle: number, offset, length };
             match self.client.ask(&handle.link, fill).await? {
                 Some(Answer::Filled { complete }) => {

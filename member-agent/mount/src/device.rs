@@ -121,7 +121,8 @@ impl Device {
 /// Mounts a FUSE file system, and returns its device.
 pub(crate) fn mount_fuse(directory: &Path, source: &str, fs_type: &str, access: Access) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(DEVICE)?;
-    let (uid, gid) = (nix::unistd::getuid(), nix::unistd::getgid());
+    let uid = nix::unistd::getuid();
+    let gid = nix::unistd::getgid();
     let by_modes = if access == Access::WriteForAll { "" } else { ",default_permissions" };
     let options = format!(
         "fd={},rootmode=40755,user_id={uid},group_id={gid},allow_other{by_modes},max_read={MAX_READ_BYTES}",

@@ -496,7 +496,8 @@ impl Filesystem for DatasetFs {
         let is_small = size <= SMALL_BYTES;
         let unanswered = if is_small { self.open_directly(request, ino.0, &inode, size, reply) } else { Some(reply) };
         let Some(reply) = unanswered else { return };
-        let (shared, reply) = (self.shared.clone(), self.requests.track(req, &[], reply));
+        let shared = self.shared.clone();
+        let reply = self.requests.track(req, &[], reply);
         self.runtime.spawn(async move {
             let opened = shared.files.open(inode.tree.root, &inode.place.path, size).await;
             if is_small && matches!(opened, Ok(Opened { contents: Contents::Complete(_), .. })) {
@@ -536,7 +537,8 @@ impl Filesystem for DatasetFs {
         match &opened.contents {
             Contents::Complete(file) => read_complete(file, offset, length, reply, &self.shared.usage),
             Contents::Partial(contents) => {
-                let (contents, reply) = (contents.clone(), self.requests.track(req, &[], reply));
+                let contents = contents.clone();
+                let reply = self.requests.track(req, &[], reply);
                 let shared = self.shared.clone();
                 self.runtime.spawn(async move { read_partial(contents, offset, length, reply, &shared, ino.0).await });
             }

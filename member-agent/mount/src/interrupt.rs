@@ -112,7 +112,8 @@ impl Requests {
             }
         });
         let repeatable = R::REPEATABLE && changes.is_empty();
-        let (thread, changes) = (request.pid(), changes.to_vec());
+        let thread = request.pid();
+        let changes = changes.to_vec();
         self.in_flight().insert(
             number,
             InFlight { thread, since: Instant::now(), changes, repeatable, interrupt: Some(interrupt) },
@@ -278,7 +279,8 @@ mod tests {
             (Signal::SIGPROF, false, false),
             (Signal::SIGWINCH, false, false),
         ] {
-            let (status, reading) = (format!("ShdPnd:\t{:016x}", bit(signal)), || "0 0x3 0x7f00".to_owned());
+            let status = format!("ShdPnd:\t{:016x}", bit(signal));
+            let reading = || "0 0x3 0x7f00".to_owned();
             assert_eq!(shows_interrupt(&status, false, reading), with_agent, "{signal}");
             assert_eq!(shows_interrupt(&status, true, reading), without_agent, "{signal}");
             assert!(!shows_interrupt(&status, true, || "-1 0x7ffd 0x7f00".to_owned()), "{signal} in a page fault");

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn missing_files_are_asked_about_again_later_while_there_is_room() {
-        let (mut locations, later) = (Locations::default(), Duration::from_secs(RETRY_SECONDS.into()));
+        let mut locations = Locations::default();
+        let later = Duration::from_secs(RETRY_SECONDS.into());
         for group in 0..=MAX_GROUPS as u64 {
             locations.set(1, group * GROUP, None, START);
         }

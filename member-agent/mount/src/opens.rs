@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn closed_file_expires_unless_reopened() {
-        let (mut opens, start) = (Opens::new(u64::MAX), Instant::now());
+        let mut opens = Opens::new(u64::MAX);
+        let start = Instant::now();
         open(&mut opens, 7);
         opens.close(7, true, start);
         assert!(opens.is_tracked(7));
@@ -201,7 +202,8 @@ mod tests {
 
     #[test]
     fn incomplete_or_inherited_file_is_released_on_last_close() {
-        let (mut opens, now) = (Opens::new(u64::MAX), Instant::now());
+        let mut opens = Opens::new(u64::MAX);
+        let now = Instant::now();
         opens.inode(1).daemon = 1;
         opens.close(1, false, now);
         assert!(!opens.is_tracked(1));
@@ -214,7 +216,8 @@ mod tests {
 
     #[test]
     fn directly_opened_file_is_pinned_once_while_open_and_otherwise_released() {
-        let (mut opens, pin) = (Opens::new(u64::MAX), Arc::new(()));
+        let mut opens = Opens::new(u64::MAX);
+        let pin = Arc::new(());
         open(&mut opens, 1);
         open(&mut opens, 2);
         opens.close(2, true, Instant::now());

@@ -318,7 +318,8 @@ async fn begin_writable(
     opener: Opener,
 ) -> io::Result<(RunningSession, Served)> {
     let runtime = tokio::runtime::Handle::current();
-    let (is_successor, directory) = (inherited.is_some(), at.directory.clone());
+    let is_successor = inherited.is_some();
+    let directory = at.directory.clone();
     let serve = move |device: &Device| {
         let write_notifier = Arc::new(WriteNotifier::default());
         let device = opener.is_engine().then(|| device.file.try_clone()).transpose()?;
@@ -413,7 +414,8 @@ async fn connect(
     loop {
         match UnixSeqpacket::connect(socket).await {
             Ok(connection) => {
-                let (mount, pid) = (mount.to_owned(), std::process::id());
+                let mount = mount.to_owned();
+                let pid = std::process::id();
                 let hello =
                     FromMount::Hello { mount, pid, serving, versions: wire::newest(versions), reads_database: true };
                 wire::send(&connection, &hello, None::<&File>).await?;
@@ -572,11 +574,13 @@ impl Process {
         if self.numbered.iter().any(|known| known.number == version.number) {
             return;
         }
-        let (before, current) = (self.versions.current(), Arc::new(Tree::new(version.shown, self.nodes.clone())));
+        let before = self.versions.current();
+        let current = Arc::new(Tree::new(version.shown, self.nodes.clone()));
         self.numbered.push(version);
         self.versions.add(version.number, current.clone());
         let (Some((_, previous)), Served::Versions(probe)) = (before, self.served.clone()) else { return };
-        let (notifier, mount_point) = (self.notifier.clone(), self.directory.clone());
+        let notifier = self.notifier.clone();
+        let mount_point = self.directory.clone();
         let has_inherited_names = std::mem::take(&mut self.has_inherited_names);
         let switch = Switch { notifier, probe, mount_point, previous, current, has_inherited_names };
         // Invalidation can block on FUSE requests to this process, so use another thread.
@@ -593,7 +597,8 @@ impl Process {
         // Flush the usage counts first: an agent that is shutting down sends its last report as soon as the mount is
         // gone.
         self.flush_usage().await;
-        let (directory, number) = (self.directory.clone(), self.device_number.clone());
+        let directory = self.directory.clone();
+        let number = self.device_number.clone();
         let unmount = move || device::unmount_if(&directory, |line| Some(&line.device) == number.as_ref());
         let unmounted = fluvial_runtime::spawn_blocking(unmount).await;
         self.unmounted = matches!(unmounted, Ok(Ok(())));

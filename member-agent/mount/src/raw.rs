@@ -68,7 +68,8 @@ pub fn reopen_on_read_only_mount(file: &File) -> io::Result<File> {
     let mount = unsafe {
         let number = Errno::result(libc::syscall(libc::SYS_open_tree, file.as_raw_fd(), c"".as_ptr(), flags))?;
         let mount = OwnedFd::from_raw_fd(number as i32);
-        let (attributes, size) = (READ_ONLY.as_ptr(), size_of_val(&READ_ONLY));
+        let attributes = READ_ONLY.as_ptr();
+        let size = size_of_val(&READ_ONLY);
         Errno::result(libc::syscall(
             libc::SYS_mount_setattr,
             number,
@@ -93,7 +94,8 @@ pub(crate) struct CachedInode {
 /// Like `stat`, without asking the file system, which may have no process to answer.
 pub(crate) fn cached_inode(path: &Path) -> io::Result<CachedInode> {
     let path = CString::new(path.as_os_str().as_bytes())?;
-    let (flags, wanted) = (libc::AT_STATX_DONT_SYNC | libc::AT_SYMLINK_NOFOLLOW, libc::STATX_INO | libc::STATX_TYPE);
+    let flags = libc::AT_STATX_DONT_SYNC | libc::AT_SYMLINK_NOFOLLOW;
+    let wanted = libc::STATX_INO | libc::STATX_TYPE;
     // SAFETY: the struct consists of integers, so zeros are valid. The call reads `path` and writes `found`, which
     // outlive it.
     let found = unsafe {
@@ -138,7 +140,8 @@ pub fn fork_init() -> io::Result<(Pid, UnixStream)> {
             ForkResult::Child => {
                 libc::close(ours.as_raw_fd());
                 libc::signal(libc::SIGCHLD, libc::SIG_IGN);
-                let (proc, flags) = (c"proc".as_ptr(), libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC);
+                let proc = c"proc".as_ptr();
+                let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
                 let is_ready = libc::chdir(c"/".as_ptr()) == 0
                     && libc::mount(proc, c"/proc".as_ptr(), proc, flags, std::ptr::null()) == 0;
                 let errno = if is_ready { 0 } else { Errno::last_raw() };
@@ -170,7 +173,8 @@ pub fn limit_capabilities(kept: &[libc::c_ulong]) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-    let (mut header, mut sets) = ([VERSION_3, 0], [[0_u32; 3]; 2]);
+    let mut header = [VERSION_3, 0];
+    let mut sets = [[0_u32; 3]; 2];
     // SAFETY: the arrays have the layout of this version in linux/capability.h, and outlive the calls.
     unsafe {
         Errno::result(libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()))?;

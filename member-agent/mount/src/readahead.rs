@@ -47,7 +47,8 @@ impl Readahead {
         while self.requested < size.min(self.position + window) {
             let end = size.min(self.requested + REQUEST_MIB[self.requests % REQUEST_MIB.len()] * MIB);
             ranges.push(self.requested..end);
-            (self.requested, self.requests) = (end, self.requests + 1);
+            self.requested = end;
+            self.requests += 1;
         }
         ranges
     }
@@ -61,7 +62,8 @@ mod tests {
 
     #[test]
     fn window_stays_full_and_requests_each_byte_once_although_reads_are_reordered() {
-        let (mut readahead, mut requested) = (Readahead::default(), MIB);
+        let mut readahead = Readahead::default();
+        let mut requested = MIB;
         for at in (0..16).chain((16..1000).map(|at| at ^ 7)).map(|at| at * MIB) {
             for range in readahead.step(at..SIZE.min(at + MIB), SIZE) {
                 assert_eq!(range.start, requested);

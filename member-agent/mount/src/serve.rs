@@ -241,7 +241,8 @@ impl Slot {
     /// Clears the record of how the last mount process ended. Call this before starting another process.
     pub fn begin(&self) {
         self.state.send_modify(|state| {
-            let (mode, written) = (state.mode.take(), std::mem::take(&mut state.written));
+            let mode = state.mode.take();
+            let written = std::mem::take(&mut state.written);
             *state = SlotState { mode, written, ..SlotState::default() };
         });
     }
@@ -336,7 +337,8 @@ pub fn serve(
         let served = connection.clone().run(hello.pid, hello.serving, hello.versions).await;
         connection.slot.state.send_modify(|state| {
             if state.process == Some(hello.pid) {
-                (state.process, state.serving) = (None, false);
+                state.process = None;
+                state.serving = false;
             }
         });
         served
@@ -349,7 +351,11 @@ impl Connection {
         let slot = self.slot.clone();
         // A reconnecting process may know versions that this restarted agent does not. Preserve their numbers.
         slot.versions.send_if_modified(|versions| merge_versions(versions, &known));
-        slot.state.send_modify(|state| (state.process, state.serving, state.ended) = (Some(pid), serving, None));
+        slot.state.send_modify(|state| {
+            state.process = Some(pid);
+            state.serving = serving;
+            state.ended = None;
+        });
         let mut versions = slot.versions.subscribe();
         let mut unwanted = slot.unwanted.subscribe();
         let mut targets = slot.targets.subscribe();

@@ -29,7 +29,8 @@ impl Siblings {
             *self = Self { version, directory, after: preorder + 1, row: 1, asked: preorder + 1 };
             return None;
         }
-        (self.after, self.row) = (preorder + 1, self.row + 1);
+        self.after = preorder + 1;
+        self.row += 1;
         // Start the next batch when less than half a batch remains.
         let due = self.row >= ROW && self.asked < self.after + BATCH as u64 / 2;
         due.then(|| self.asked.max(self.after))

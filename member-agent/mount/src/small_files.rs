@@ -71,7 +71,8 @@ impl SmallFiles {
         if files.is_empty() {
             return;
         }
-        let (this, inode) = (self.clone(), inode.clone());
+        let this = self.clone();
+        let inode = inode.clone();
         runtime.spawn(async move {
             // After an eviction, the known locations of the following files are probably outdated too.
             if this.locations().get(inode.version, inode.preorder).is_some() {
@@ -101,7 +102,8 @@ impl SmallFiles {
         }
         let (indexes, paths): (Vec<_>, Vec<_>) = files.into_iter().unzip();
         let mut found = self.files.locate(inode.tree.root, paths, false).await.into_iter();
-        let (mut locations, now) = (self.locations(), self.started.elapsed());
+        let mut locations = self.locations();
+        let now = self.started.elapsed();
         for preorder in indexes {
             locations.set(inode.version, preorder, found.next().flatten(), now);
         }
@@ -120,13 +122,16 @@ impl SmallFiles {
 
 /// The small files among [`BATCH`] entries of an inode's directory, and the pre-order index after those entries.
 fn batch(inode: &Inode, from: u64) -> (Batch, u64) {
-    let (mut files, mut visited, mut to) = (Vec::new(), 0, from);
+    let mut files = Vec::new();
+    let mut visited = 0;
+    let mut to = from;
     // Errors surface when a file is opened.
     if let Ok(Some(directory)) = inode.tree.entry_at(inode.place.parent)
         && let Item::Directory { block, .. } = directory.item
     {
         let _ = inode.tree.entries(&block, inode.place.parent, from, &mut |preorder, entry| {
-            (visited, to) = (visited + 1, preorder + weight(&entry.item));
+            visited += 1;
+            to = preorder + weight(&entry.item);
             if let (Item::File(file), Ok(path)) = (&entry.item, directory.path.join(&entry.name))
                 && file.size <= SMALL_BYTES
             {

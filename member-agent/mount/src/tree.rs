@@ -104,7 +104,8 @@ impl Versions {
     /// The root of the current version, if that has the same file at `path` as the version `root`.
     pub(crate) fn root_with_same_file(&self, root: Root, path: &RelativePath) -> Option<Root> {
         let all = self.0.read().ignore_poison();
-        let (earlier, current) = (all.iter().rfind(|(_, tree)| tree.root == root)?.1.clone(), all.last()?.1.clone());
+        let earlier = all.iter().rfind(|(_, tree)| tree.root == root)?.1.clone();
+        let current = all.last()?.1.clone();
         drop(all);
         is_same(&earlier.find(path).ok()??.1, &current.find(path).ok()??.1).then_some(current.root)
     }

@@ -130,7 +130,8 @@ pub(crate) fn claimed_by(volume: &PersistentVolume) -> Option<(&String, &String)
 /// The error policy: logs the error and requeues the object.
 pub(crate) fn waits(kind: &'static str) -> impl Fn(Arc<DynamicObject>, &Error, Arc<Context>) -> Action {
     move |object, error, _| {
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
         tracing::warn!(
             kind,
             namespace,

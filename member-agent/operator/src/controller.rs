@@ -181,7 +181,8 @@ impl Context {
         let meta = &dataset.metadata;
         let mut bound = served_by.as_ref().map(|(kind, object)| runtime::bound(&kind.kind, object));
         if let (Some(bound), Choice::External(engine)) = (&mut bound, choice) {
-            (bound.engine, bound.settings) = (Some(engine.name.clone()), Some(engine.settings.clone()));
+            bound.engine = Some(engine.name.clone());
+            bound.settings = Some(engine.settings.clone());
         }
         let runtime = bound.as_ref();
         // A Dataset that the hub placed here is already known there, under the same name.
@@ -195,10 +196,12 @@ impl Context {
         let obstacle = exporter.as_ref().ok().cloned().flatten();
         let surroundings =
             self.surroundings(&dataset, dataset_state, &dataset_states, runtime.is_some(), obstacle).await?;
-        let (referrers, now) = (self.referenced_by(&meta.namespace, &meta.name), now());
+        let referrers = self.referenced_by(&meta.namespace, &meta.name);
+        let now = now();
         let served = referrers.iter().filter(|referrer| referrer.is_served).map(|referrer| &referrer.name);
         let referencing_datasets: Vec<String> = served.map(|(namespace, name)| format!("{namespace}/{name}")).collect();
-        let (known, referencing_datasets) = (known_as.as_deref(), referencing_datasets.as_slice());
+        let known = known_as.as_deref();
+        let referencing_datasets = referencing_datasets.as_slice();
         let inputs = Inputs {
             dataset: &dataset,
             runtime,
@@ -413,8 +416,10 @@ impl Context {
         object: &DynamicObject,
         status: &impl Serialize,
     ) -> Result<(), Error> {
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
-        let (uid, status) = (object.uid().unwrap_or_default(), serde_json::to_value(status)?);
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
+        let uid = object.uid().unwrap_or_default();
+        let status = serde_json::to_value(status)?;
         let status = with_readiness(&kind.kind, object, status);
         let recent = self.recently_written(&uid);
         if recent.as_ref() == Some(&status) {

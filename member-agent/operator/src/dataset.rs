@@ -340,10 +340,12 @@ pub fn status(inputs: &Inputs<'_>) -> DatasetStatus {
     set_condition(&mut status.conditions, readiness.into_condition(meta.generation, now));
     if let Some(held) = held.filter(|held| !held.root.is_empty()) {
         status.root = Some(held.root.clone());
-        (status.total_bytes, status.files) = (held.total_bytes, held.total_files);
+        status.total_bytes = held.total_bytes;
+        status.files = held.total_files;
         status.cache_states = cache_states([&cache_status(held, now)].into_iter());
         if let Some(objects) = engine.as_ref().and_then(|engine| engine.objects) {
-            (status.total_bytes, status.files) = (held.cached_bytes, objects);
+            status.total_bytes = held.cached_bytes;
+            status.files = objects;
         }
         let is_native =
             dataset_state.and_then(|dataset_state| dataset_state.cache.as_ref()?.external.as_ref()).is_none();
@@ -512,7 +514,8 @@ fn awaited_route(state: &DatasetState) -> Option<Readiness> {
 
 /// The readiness of a Dataset whose cache and claim work.
 fn served(inputs: &Inputs<'_>) -> Readiness {
-    let (dataset, state) = (inputs.dataset, inputs.dataset_state);
+    let dataset = inputs.dataset;
+    let state = inputs.dataset_state;
     let mut message = served_message(dataset, state);
     if inputs.surroundings.has_read_only_claim {
         message += ", but not write, since a claim's access modes cannot change: stop its pods and delete the claim, which is then \

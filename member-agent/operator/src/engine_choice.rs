@@ -55,7 +55,8 @@ impl Choice {
         let Self::External(desired) = self else { return running };
         let mut status = running.filter(|running| running.name == desired.name).unwrap_or_else(|| (**desired).clone());
         if status.settings != desired.settings {
-            (status.ready, status.message) = (false, desired.message.clone());
+            status.ready = false;
+            status.message = desired.message.clone();
         }
         status.ignored_fields.clone_from(&desired.ignored_fields);
         Some(status)

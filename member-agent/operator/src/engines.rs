@@ -64,13 +64,16 @@ pub struct EnginePods {
 impl EnginePods {
     /// Starts the watches, and waits briefly for their first listings.
     pub async fn start(client: Client, config: Config) -> Self {
-        let (mut watches, mut templates, templates_changed) = (JoinSet::new(), Vec::new(), watch::Sender::new(()));
+        let mut watches = JoinSet::new();
+        let mut templates = Vec::new();
+        let templates_changed = watch::Sender::new(());
         let labelled = watcher::Config::default().labels(DATASET_UID);
         let (pods, touched) = follow(Api::<Pod>::default_namespaced(client.clone()), (), labelled);
         watches.spawn(touched.for_each(|_| std::future::ready(())));
         if config.profiles {
             for (prefix, info) in [("thin/", &ThinRuntimeProfile::INFO), ("cache/", &CacheRuntimeClass::INFO)] {
-                let (kind, changed) = (resource(info), templates_changed.clone());
+                let kind = resource(info);
+                let changed = templates_changed.clone();
                 let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
                 let (known, touched) = follow(api, kind.clone(), watcher::Config::default());
                 watches.spawn(touched.map(move |_| changed.send_replace(())).collect::<()>());

@@ -41,7 +41,8 @@ fn summary(status: &Value) -> Option<Summary<'_>> {
     let phase = text("/phase").unwrap_or_default();
     let is_operation = status.get("progress").is_some();
     if !is_operation && text("/conditions/0/type").is_some_and(|kind| kind.ends_with("Ready")) {
-        let (reason, message) = (text("/conditions/0/reason")?, text("/conditions/0/message")?);
+        let reason = text("/conditions/0/reason")?;
+        let message = text("/conditions/0/message")?;
         return Some(Summary {
             phase,
             reason,

@@ -52,7 +52,8 @@ pub(crate) async fn release_finalizers(context: Arc<Context>) {
         let held: Vec<_> = all.filter(|object| object.finalizers().iter().any(|name| is_finalizer(name))).collect();
         for object in held {
             let Some(Ok(kind)) = object.types.as_ref().map(GroupVersionKind::try_from) else { continue };
-            let (kind, namespace) = (ApiResource::from_gvk(&kind), object.namespace().unwrap_or_default());
+            let kind = ApiResource::from_gvk(&kind);
+            let namespace = object.namespace().unwrap_or_default();
             let objects = Api::namespaced_with(context.client.clone(), &namespace, &kind);
             if let Err(error) = Error::unless_stale(release(&objects, &object).await, "release Fluid's finalizer") {
                 context.record_error(&kind, &object, &error).await;

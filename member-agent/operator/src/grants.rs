@@ -28,7 +28,8 @@ pub fn command(namespace: &str, agent_namespace: &str, jobs: bool) -> String {
 
 /// The names of the Secrets that the spec of a Dataset or DataMigrate refers to.
 pub fn secrets_of(spec: &Value) -> BTreeSet<String> {
-    let (mut names, mut pending) = (BTreeSet::new(), vec![spec]);
+    let mut names = BTreeSet::new();
+    let mut pending = vec![spec];
     while let Some(value) = pending.pop() {
         names.extend(value["secretKeyRef"]["name"].as_str().filter(|name| !name.is_empty()).map(str::to_owned));
         pending.extend(value.as_array().into_iter().flatten());
@@ -45,10 +46,8 @@ pub fn objects(namespace: &str, agent_namespace: &str, secrets: &BTreeSet<String
     // A rule without names would grant every Secret.
     let roles = [(!secrets.is_empty()).then_some(("fluvial-secrets", named)), jobs.then_some(("fluvial-jobs", logs))];
     let render = |(name, rule): (&str, Value)| {
-        let (version, metadata) = (
-            format!("{GROUP}/v1"),
-            json!({ "namespace": namespace, "name": name, "labels": { PART_OF.0: PART_OF.1 } }),
-        );
+        let version = format!("{GROUP}/v1");
+        let metadata = json!({ "namespace": namespace, "name": name, "labels": { PART_OF.0: PART_OF.1 } });
         let binding = json!({
             "apiVersion": version, "kind": "RoleBinding", "metadata": metadata,
             "roleRef": { "apiGroup": GROUP, "kind": "Role", "name": name },

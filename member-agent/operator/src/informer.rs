@@ -142,7 +142,8 @@ where
     let writer = Writer::new(kind);
     let (is_listed, listed) = watch::channel(false);
     let known = Informer { objects: writer.as_reader(), listed };
-    let (store, mut before_relist) = (known.store(), Vec::new());
+    let store = known.store();
+    let mut before_relist = Vec::new();
     let touched = reflector(writer, events).flat_map(move |event| {
         let touched = match event {
             Ok(watcher::Event::Apply(object) | watcher::Event::Delete(object)) => vec![Arc::new(object)],

@@ -44,7 +44,8 @@ pub(crate) async fn follow(context: Arc<Context>) {
     let mut engines = context.agent.engines();
     loop {
         let started = Instant::now();
-        let (before, now) = (context.dataset_states(), context.agent.dataset_states().map(Arc::new));
+        let before = context.dataset_states();
+        let now = context.agent.dataset_states().map(Arc::new);
         // The first contact with a hub is a change even if nothing is assigned.
         let is_delivered = now.is_some() != context.dataset_states.borrow().is_some();
         let current = now.clone().unwrap_or_default();

@@ -46,7 +46,8 @@ pub(crate) fn job_name(process: &DataProcess) -> String {
 
 /// The Job that runs a process with this PVC mounted.
 pub(crate) fn job(process: &DataProcess, claim: &str) -> Value {
-    let (meta, spec) = (&process.metadata, &process.spec);
+    let meta = &process.metadata;
+    let spec = &process.spec;
     let processor = fluvial_model::operations::process::processor(spec);
     let mut pod = match (&processor.script, &processor.job) {
         (Some(script), _) => script_pod(script),

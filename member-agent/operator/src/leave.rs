@@ -84,7 +84,8 @@ pub fn leave(client: &Client, service: Service) -> BoxFuture<'_, Result<Remainin
 async fn forget_kind(client: &Client, info: &KindInfo, clear_status: bool) -> Result<(), Error> {
     let kind = resource(info);
     for object in list(client, &kind).await? {
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
         let of = Api::<DynamicObject>::namespaced_with(client.clone(), &namespace, &kind);
         if claims::has_pvc_sources(&object) {
             let exporters = Api::<Deployment>::namespaced(client.clone(), &namespace);

@@ -170,7 +170,8 @@ async fn run_controllers(
     let (kind, datasets, touched) = watch(&Dataset::INFO);
     let runtimes = RUNTIMES.into_iter().filter(|info| is_served(info.kind)).map(watch);
     let (stores, changed) = runtimes.map(|(kind, store, touched)| ((kind.clone(), store), (kind, touched))).unzip();
-    let ((volumes, of_volumes), (claims, of_claims)) = (informer::volumes(&client), informer::claims(&client));
+    let (volumes, of_volumes) = informer::volumes(&client);
+    let (claims, of_claims) = informer::claims(&client);
     let (reconcile_trigger, waiting) = mpsc::channel(WAITING);
     let mut operations = Operations::default();
     // Operations are watched only if the cluster has their kind and Fluid does not run them.

@@ -44,7 +44,8 @@ impl Context {
     /// The node rules for a Dataset's host directories. They must apply before the hub has named the dataset, so until
     /// then there are rules for both names that it may get.
     fn folder_rules_of(&self, dataset: &Dataset) -> Vec<(String, WorkerNodes)> {
-        let (meta, spec) = (&dataset.metadata, &dataset.spec);
+        let meta = &dataset.metadata;
+        let spec = &dataset.spec;
         let Some(required) = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.clone()) else {
             return Vec::new();
         };

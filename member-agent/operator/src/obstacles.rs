@@ -14,7 +14,8 @@ pub(crate) const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 /// Why a pod does not run, as far as its own status says.
 fn in_status(pod: &Pod) -> Option<Obstacle> {
-    let (status, name) = (pod.status.as_ref()?, pod.name_any());
+    let status = pod.status.as_ref()?;
+    let name = pod.name_any();
     let mut conditions = status.conditions.iter().flatten();
     if let Some(unscheduled) = conditions.find(|it| it.type_ == "PodScheduled" && it.status == "False") {
         let why = unscheduled.message.as_deref().unwrap_or_default();

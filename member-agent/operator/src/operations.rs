@@ -42,7 +42,8 @@ impl Context {
         if !left.is_zero() {
             return Ok(Action::requeue(left));
         }
-        let (kind, meta) = (resource(&O::INFO), operation.meta());
+        let kind = resource(&O::INFO);
+        let meta = operation.meta();
         let all = Api::<DynamicObject>::namespaced_with(self.client.clone(), &meta.namespace, &kind);
         delete(&all, &meta.name, "delete an operation whose TTL has expired").await?;
         Ok(Action::await_change())

@@ -73,7 +73,8 @@ impl Context {
 
     /// Why a runtime serves no Dataset, or `None` if it serves one.
     fn why_unused(&self, runtime: &DynamicObject) -> Option<Readiness> {
-        let (namespace, name) = (runtime.namespace()?, runtime.name_any());
+        let namespace = runtime.namespace()?;
+        let name = runtime.name_any();
         if self.datasets.get(&reference(&self.kind, &namespace, &name)).is_none() {
             let message = format!("there is no Dataset \"{name}\" in this namespace");
             return Some(Readiness::new(DatasetPhase::NotBound, "NoDataset", message));

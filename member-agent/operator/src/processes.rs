@@ -103,7 +103,8 @@ impl Context {
         DataProcessStatus { operation: status, result, inputs, .. }: &mut DataProcessStatus,
     ) -> Result<Duration, Error> {
         use OperationPhase::{Complete, Executing, Failed};
-        let (meta, name) = (&process.metadata, job_name(process));
+        let meta = &process.metadata;
+        let name = job_name(process);
         if status.started_time.is_none() {
             status.begin("", format!("by Job {name}"), now());
             status.reason = Reason::Running;
@@ -118,8 +119,8 @@ impl Context {
             }
             return Ok(POLL_INTERVAL);
         }
-        let (is_paused, is_pause_requested) =
-            (job.spec.as_ref().and_then(|spec| spec.suspend) == Some(true), process.spec.common.pause);
+        let is_paused = job.spec.as_ref().and_then(|spec| spec.suspend) == Some(true);
+        let is_pause_requested = process.spec.common.pause;
         if is_paused != is_pause_requested {
             let suspend = Patch::Merge(json!({ "spec": { "suspend": is_pause_requested } }));
             let outcome = jobs.patch(&name, &PatchParams::default(), &suspend).await;
@@ -133,7 +134,8 @@ impl Context {
             return Ok(POLL_INTERVAL * 3);
         } else if status.phase != Executing {
             status.resume();
-            (status.reason, status.message) = (Reason::Running, format!("by Job {name}"));
+            status.reason = Reason::Running;
+            status.message = format!("by Job {name}");
         }
         Ok(POLL_INTERVAL)
     }
@@ -146,7 +148,8 @@ impl Context {
         DataProcessStatus { operation: status, inputs, .. }: &mut DataProcessStatus,
     ) -> Result<Duration, Error> {
         use OperationPhase::{Failed, Paused};
-        let (meta, name) = (&process.metadata, job_name(process));
+        let meta = &process.metadata;
+        let name = job_name(process);
         // A process that has started once had a Job. Creating another would run it a second time.
         if status.started_time.is_some() {
             let message = format!("its Job {name} was deleted before it finished");
@@ -206,7 +209,8 @@ impl Context {
 
     /// Why a Job has no running pod, or `None` if nothing prevents one.
     async fn job_obstacle(&self, job: &Job) -> Result<Option<Obstacle>, Error> {
-        let (namespace, status) = (job.namespace().unwrap_or_default(), job.status.clone().unwrap_or_default());
+        let namespace = job.namespace().unwrap_or_default();
+        let status = job.status.clone().unwrap_or_default();
         if status.ready.is_some_and(|ready| ready > 0) {
             return Ok(None);
         }

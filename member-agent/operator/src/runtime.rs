@@ -116,7 +116,8 @@ where
     T: serde::Serialize + serde::de::DeserializeOwned,
 {
     let Some(engine) = dataset.engines.first() else { return Ok(status) };
-    let (mut status, mut counts) = (serde_json::to_value(status)?, engines::runtime_status(kind, &[engine]));
+    let mut status = serde_json::to_value(status)?;
+    let mut counts = engines::runtime_status(kind, &[engine]);
     counts.insert("workerNumberAvailable".to_owned(), engine.ready_workers.into());
     // If the native cache is in front of the engine, keep the native cache's worker counts.
     if engines::definition(&engine.name).is_some_and(|engine| engine.access == engines::Access::Cached) {
@@ -149,19 +150,23 @@ fn next(
         _ if is_served && existing < desired => RuntimePhase::PartialReady,
         _ => phase,
     };
-    let (phase, existing) = (Some(phase), Some(existing));
+    let phase = Some(phase);
+    let existing = Some(existing);
     let reason = dataset.conditions.first().map(|condition| condition.message.clone());
     let mut conditions = before.conditions.unwrap_or_default();
     // Fluid has a condition for each part of a runtime. They all repeat the Dataset's first condition here, except that
     // the workers are not ready if no node matches.
     if let Some(condition) = dataset.conditions.first() {
-        let (observed_generation, last_transition_time) = (runtime.generation, now);
+        let observed_generation = runtime.generation;
+        let last_transition_time = now;
         for kind in PARTS.map(str::to_owned) {
             let mut own = Condition { kind, observed_generation, last_transition_time, ..condition.clone() };
             if own.kind == WORKERS_READY
                 && let Some(why) = no_node.clone()
             {
-                (own.status, own.reason, own.message) = (ConditionStatus::False, "NoNodeMatches".to_owned(), why);
+                own.status = ConditionStatus::False;
+                own.reason = "NoNodeMatches".to_owned();
+                own.message = why;
             }
             set_condition(&mut conditions, own);
         }

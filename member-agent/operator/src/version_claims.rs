@@ -37,7 +37,8 @@ pub(crate) async fn keep(context: Arc<Context>) {
     if !context.datasets.wait_for_sync().await {
         return;
     }
-    let (mut states, mut swept) = (context.dataset_states.subscribe(), Instant::now());
+    let mut states = context.dataset_states.subscribe();
+    let mut swept = Instant::now();
     loop {
         let is_known = states.borrow_and_update().is_some();
         for (name, mount_point) in wanted(&context) {
@@ -62,7 +63,8 @@ fn log_failure(outcome: Result<(), Error>) {
 
 /// The mount point of each reference that should exist.
 fn wanted(context: &Context) -> BTreeMap<NamespacedName, String> {
-    let (mut wanted, mut called) = (BTreeMap::new(), None);
+    let mut wanted = BTreeMap::new();
+    let mut called = None;
     for (on_hub, state) in &*context.dataset_states() {
         for version in state.cache.iter().flat_map(|cache| &cache.versions).filter(|version| !version.released) {
             let (namespace, name) = called.get_or_insert_with(|| context.called()).get(on_hub).unwrap_or(on_hub);
@@ -101,7 +103,8 @@ async fn create(context: &Context, (namespace, name): &NamespacedName, mount_poi
 }
 
 async fn sweep(context: &Context) -> Result<(), Error> {
-    let (wanted, mut unwanted) = (wanted(context), BTreeMap::<String, BTreeSet<String>>::new());
+    let wanted = wanted(context);
+    let mut unwanted = BTreeMap::<String, BTreeSet<String>>::new();
     for object in context.datasets.state().iter().filter(|object| object.labels().contains_key(VERSION_CLAIM)) {
         let name = (object.namespace().unwrap_or_default(), object.name_any());
         if !wanted.contains_key(&name) {

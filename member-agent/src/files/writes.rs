@@ -93,7 +93,8 @@ impl Writes {
             Call::MakeDirectory => target.await?.make_directory(path).await?,
             Call::Remove => target.await?.remove(path).await?,
             Call::Rename { to } => {
-                let (target, to) = (target.await?, locate::path(to).map_err(failed)?);
+                let target = target.await?;
+                let to = locate::path(to).map_err(failed)?;
                 check_links(target.as_ref(), &path, &to).await?;
                 target.rename(path, to).await?;
             }
@@ -139,7 +140,8 @@ impl Writes {
                 Arc::new(all)
             }
         };
-        let (rest, mut bytes) = (&all[all.partition_point(|entry| entry.name.as_str() <= after)..], 0);
+        let rest = &all[all.partition_point(|entry| entry.name.as_str() <= after)..];
+        let mut bytes = 0;
         let fits = |entry: &&Listed| {
             bytes += json!(entry).to_string().len();
             bytes < CHUNK_BYTES

@@ -104,7 +104,8 @@ impl Identity for IdentityService {
         &self,
         _: Request<csi::GetPluginInfoRequest>,
     ) -> Result<Response<csi::GetPluginInfoResponse>, Status> {
-        let (name, vendor_version) = (DRIVER.to_owned(), env!("CARGO_PKG_VERSION").to_owned());
+        let name = DRIVER.to_owned();
+        let vendor_version = env!("CARGO_PKG_VERSION").to_owned();
         Ok(Response::new(csi::GetPluginInfoResponse { name, vendor_version }))
     }
 

@@ -44,7 +44,9 @@ pub(crate) async fn run(stores: Stores, journal: Journal, mounts: Mounts) {
         } else if stores.blocks.patched_blocks() < MANY_PATCHED {
             continue;
         }
-        let (stores, journal, mut roots) = (stores.clone(), journal.clone(), mounts.roots());
+        let stores = stores.clone();
+        let journal = journal.clone();
+        let mut roots = mounts.roots();
         let pass = fluvial_runtime::spawn_blocking(move || {
             for entry in stores.ledger.with_prefix("") {
                 let report = entry.last_report.as_deref().map(|stored| &stored.report);

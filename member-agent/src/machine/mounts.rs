@@ -207,7 +207,8 @@ impl Mounts {
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept() => match accepted {
                     Ok(socket) => {
-                        let (mounts, is_assigned) = (self.clone(), is_assigned.clone());
+                        let mounts = self.clone();
+                        let is_assigned = is_assigned.clone();
                         connections.spawn(async move { mounts.connection(socket, is_assigned).await });
                     }
                     Err(error) => {
@@ -225,7 +226,8 @@ impl Mounts {
     async fn connection(&self, socket: UnixSeqpacket, is_assigned: impl Fn(&str) -> bool) {
         let hello = tokio::time::timeout(HELLO, serve::hello(&socket)).await;
         let Ok(Ok(hello)) = hello else { return };
-        let (id, pid) = (hello.mount.clone(), hello.pid);
+        let id = hello.mount.clone();
+        let pid = hello.pid;
         let slot = self.entries().get(&id).map(|entry| entry.slot.clone());
         let Some(slot) = slot else {
             // The assignment may be about to arrive, or still be waiting for its manifest or engine. A serving process
@@ -373,7 +375,8 @@ impl Mounts {
             }
             // The mount's process is dead or does not answer, so unmount from here.
             if tokio::time::Instant::now() > half {
-                let (directory, source) = (directory.to_owned(), source.to_owned());
+                let directory = directory.to_owned();
+                let source = source.to_owned();
                 let unmount = move || device::unmount_if(&directory, |line| is_mount_of(line, &source));
                 let _ = fluvial_runtime::spawn_blocking(unmount).await;
             }
@@ -407,7 +410,8 @@ async fn change_placeholder(
     directory: &Path,
     source: &str,
 ) -> Result<(), Error> {
-    let (owned, source) = (directory.to_owned(), source.to_owned());
+    let owned = directory.to_owned();
+    let source = source.to_owned();
     let changed = fluvial_runtime::spawn_blocking(move || change(&owned, &source)).await;
     let changed = changed.unwrap_or_else(|_| Err(io::Error::other("the program is shutting down")));
     changed.map_err(|source| Error::Placeholder { directory: directory.display().to_string(), source })

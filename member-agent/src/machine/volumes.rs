@@ -227,8 +227,9 @@ impl Volumes {
         } else {
             Vec::new()
         };
-        let (changed, staging_lock, tasks) =
-            (watch::Sender::new(()), tokio::sync::Mutex::default(), TaskTracker::new());
+        let changed = watch::Sender::new(());
+        let staging_lock = tokio::sync::Mutex::default();
+        let tasks = TaskTracker::new();
         let (loads, staged, written) = Default::default();
         let shared = Shared {
             ledger,
@@ -345,7 +346,8 @@ impl Volumes {
                         self.shared.find(dataset).ok_or_else(|| Error::NotAssigned { dataset: shown.clone() })?;
                     let version = pin.as_ref().and_then(|pin| work.version(&pin.reference));
                     let backing = version.map_or_else(|| Backing::of(&work, writable), Backing::of_version);
-                    let (mount, directory) = (uuid::Uuid::new_v4().to_string(), directory.clone());
+                    let mount = uuid::Uuid::new_v4().to_string();
+                    let directory = directory.clone();
                     let volume = Volume { mount, dataset: work.dataset, directory, writable, backing, pin, fs_group };
                     self.persist_staged(Some(&volume)).await?;
                     self.follow(volume)

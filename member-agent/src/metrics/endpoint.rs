@@ -110,7 +110,8 @@ impl Endpoint {
 
     async fn serve(self: Arc<Self>, stream: TcpStream) {
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (endpoint, (head, _)) = (self.clone(), request.into_parts());
+            let endpoint = self.clone();
+            let (head, _) = request.into_parts();
             async move { Ok::<_, Infallible>(endpoint.answer(&head).await) }
         });
         let mut http = hyper::server::conn::http1::Builder::new();

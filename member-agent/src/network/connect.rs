@@ -94,7 +94,9 @@ pub(crate) async fn connect_to(
     let dial = {
         let address = address.to_owned();
         move || {
-            let (address, name, tls) = (address.clone(), name.clone(), tls.clone());
+            let address = address.clone();
+            let name = name.clone();
+            let tls = tls.clone();
             async move { destination.connect_tls(&address, name, tls).await }
         }
     };

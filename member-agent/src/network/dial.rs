@@ -57,9 +57,12 @@ impl Dialler {
     pub fn channel(&self, address: &str, expected: &Identity) -> Result<Channel, connect::Error> {
         let address = connect::address(address)?;
         let endpoint = endpoint(&address)?;
-        let (dialler, expected) = (self.clone(), expected.clone());
+        let dialler = self.clone();
+        let expected = expected.clone();
         let dial = move || {
-            let (dialler, expected, address) = (dialler.clone(), expected.clone(), address.clone());
+            let dialler = dialler.clone();
+            let expected = expected.clone();
+            let address = address.clone();
             async move { dialler.dial(&address, &expected, ALPN_H2).await }
         };
         Ok(Connector::new(dial).connect_lazily(&endpoint))

@@ -229,15 +229,19 @@ impl Drop for DialledHandler {
 /// connection is always redialled. The additional ones are redialled only while that agent reads batches over a reverse
 /// connection: an older agent, or one that dials this agent itself, does not expect them.
 pub async fn keep_dialling(dialler: &Dialler, handler: &AgentHandler, cluster: &str, address: &str, operation: &str) {
-    let (batching, mut dialling) = (watch::Sender::new(0), JoinSet::new());
+    let batching = watch::Sender::new(0);
+    let mut dialling = JoinSet::new();
     for number in 0..CONNECTIONS {
-        let (dialler, handler, batching) = (dialler.clone(), handler.clone(), batching.clone());
+        let dialler = dialler.clone();
+        let handler = handler.clone();
+        let batching = batching.clone();
         let [cluster, address, operation] = [cluster, address, operation].map(str::to_owned);
         // Each connection has its own task, so that encryption can use several cores.
         dialling.spawn(async move {
-            let (identity, authenticator) =
-                (Identity::Cluster { name: cluster.clone() }, Arc::new(handler.authenticator.clone()));
-            let (mut backoff, mut count) = (Backoff::new(INITIAL_DIAL_DELAY, MAX_DIAL_DELAY), batching.subscribe());
+            let identity = Identity::Cluster { name: cluster.clone() };
+            let authenticator = Arc::new(handler.authenticator.clone());
+            let mut backoff = Backoff::new(INITIAL_DIAL_DELAY, MAX_DIAL_DELAY);
+            let mut count = batching.subscribe();
             // If this agent has no port, every reverse connection is certain to be needed. So dial at once: waiting for
             // the first batch would cost three round trips.
             let mut dials_unasked = number == 0 || !handler.awaited.port;
@@ -324,8 +328,11 @@ mod tests {
         let hub = Some(Identity::Hub { id: 1 });
         let callers =
             [None, cluster("a"), cluster("b"), node("a"), node("b"), reader("a"), reader("b"), exporter, user, hub];
-        let (yes, no) = (true, false);
-        let (is_cluster_agent, is_node, is_pvc_exporter) = ((true, false), (false, false), (false, true));
+        let yes = true;
+        let no = false;
+        let is_cluster_agent = (true, false);
+        let is_node = (false, false);
+        let is_pvc_exporter = (false, true);
         for (service, (is_cluster_agent, is_pvc_exporter), expected) in [
             (RELAY, is_cluster_agent, [no, yes, yes, yes, no, no, no, no, no, no]),
             (RELAY, is_node, [no, yes, no, no, no, no, no, no, no, no]),

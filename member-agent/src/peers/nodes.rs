@@ -233,7 +233,8 @@ impl Nodes {
         if has_operator && unmet.is_none() {
             return None;
         }
-        let (unmet, rules) = (unmet.unwrap_or_default(), folder_rules(&work.dataset, &work.sources));
+        let unmet = unmet.unwrap_or_default();
+        let rules = folder_rules(&work.dataset, &work.sources);
         let fails = |node: &String, rule: &str| unmet.get(node).is_some_and(|failed| failed.contains(rule));
         let eligible = self.names().into_iter().filter(|node| !rules.iter().any(|rule| fails(node, rule)));
         eligible.min_by_key(|node| fails(node, UNTAINTED))
@@ -570,7 +571,8 @@ mod tests {
         };
         let [own, a, b] = [node("own", true), node("a", false), node("b", false)];
         let load_report = |phase, idle| LoadReport { phase, idle, root: "r".into(), ..LoadReport::default() };
-        let (done, idle) = (load_report(LoadPhase::Done, false), load_report(LoadPhase::Loading, true));
+        let done = load_report(LoadPhase::Done, false);
+        let idle = load_report(LoadPhase::Loading, true);
         let mut table = Table::default();
         let mut receive = |node: &str, load: &LoadReport| {
             let stored = StoredReport { generation: 2, sequence: 0, report: Report::Load(load.clone()) };

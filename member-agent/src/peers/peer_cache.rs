@@ -93,7 +93,9 @@ impl ShareService for RangeServer {
         let path = RelativePath::parse(&asked.path).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let root = asked.root.parse().map_err(|_| Status::invalid_argument("the root is invalid"))?;
         let tag = Some(asked.tag).filter(|tag| !tag.is_empty());
-        let (uid, offset, length) = (asked.uid, asked.offset, asked.length);
+        let uid = asked.uid;
+        let offset = asked.offset;
+        let length = asked.length;
         let range = SharedRange { uid, root, path, digest: None, tag, offset, length };
         let permit = self
             .permits

@@ -93,9 +93,12 @@ impl Runner {
     }
 
     fn spawn(&mut self, id: String, generation: u64, task_kind: TaskKind) {
-        let (dispatcher, cancel) = (self.dispatcher.clone(), CancellationToken::new());
+        let dispatcher = self.dispatcher.clone();
+        let cancel = CancellationToken::new();
         let running = Running { id: id.clone(), generation, task_kind, stopping: false };
-        let (token, of, rotation) = (cancel.clone(), id.clone(), self.rotation.clone());
+        let token = cancel.clone();
+        let of = id.clone();
+        let rotation = self.rotation.clone();
         let task = self.tasks.spawn(async move {
             let work = async {
                 match task_kind {

@@ -48,7 +48,8 @@ pub(super) fn check_users_mount_point(access: &FolderAccess, directory: &Path) -
         return Ok(());
     }
     let real = device::mount_point(directory).unwrap_or_else(|_| real_path(directory));
-    let (parent, jobs) = (real.parent().unwrap_or(&real), real_path(Path::new(JOB_MOUNTS)));
+    let parent = real.parent().unwrap_or(&real);
+    let jobs = real_path(Path::new(JOB_MOUNTS));
     if parent == jobs && directory.starts_with(JOB_MOUNTS) {
         return Ok(());
     }
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn paths_outside_the_allowed_folder_are_rejected() {
         let bed = tempfile::tempdir().unwrap();
-        let (allowed, other) = (bed.path().join("allowed"), bed.path().join("other"));
+        let allowed = bed.path().join("allowed");
+        let other = bed.path().join("other");
         fs::create_dir_all(allowed.join("set")).unwrap();
         fs::create_dir(&other).unwrap();
         std::os::unix::fs::symlink(&other, allowed.join("link")).unwrap();

@@ -41,7 +41,8 @@ pub fn gather(ledger: &Ledger, due: &Due, ended: &Ended) -> Vec<Assigned> {
 }
 
 fn assigned(entry: &Entry, ended: &Ended) -> Assigned {
-    let (assignment, report) = (&entry.assignment, entry.last_report.as_deref());
+    let assignment = &entry.assignment;
+    let report = entry.last_report.as_deref();
     let task_kind = if assignment.unassigned { TaskKind::Cleaning } else { TaskKind::Working };
     let ended_here = ended.get(&assignment.id) == Some(&(assignment.generation, task_kind));
     let finished_before = !assignment.unassigned

@@ -26,7 +26,8 @@ impl CacheTasks {
     pub(super) async fn load(&self, id: &str, generation: u64, work: &LoadWork) -> Result<Report, WorkError> {
         let cache = self.cache_of(&work.dataset)?;
         let quota = cache.and_then(|cache| cache.quota_bytes);
-        let (uid, workers) = (&work.dataset.uid, &self.workers);
+        let uid = &work.dataset.uid;
+        let workers = &self.workers;
         loop {
             if self.core.env.caches && workers.is_local_worker(uid) {
                 tokio::select! {
@@ -117,7 +118,8 @@ impl CacheTasks {
         }
         // A path that the dataset lacks fails the load only now, so that the other paths have been loaded.
         if let Some(problem) = missing_target {
-            (last.phase, last.problem) = (LoadPhase::Failed, Some(problem));
+            last.phase = LoadPhase::Failed;
+            last.problem = Some(problem);
         }
         Ok(Report::Load(last))
     }
@@ -125,7 +127,9 @@ impl CacheTasks {
     /// Adds the targets of symbolic links to the request's paths. Returns a problem if a requested path is not in the
     /// version.
     async fn follow_links(&self, dataset: &str, request: &mut PrefetchRequest) -> Result<Option<Problem>, WorkError> {
-        let (blocks, root, paths) = (self.core.blocks.clone(), request.root, request.paths.clone());
+        let blocks = self.core.blocks.clone();
+        let root = request.root;
+        let paths = request.paths.clone();
         blocks::pull(&self.core.link, &blocks, root).await?;
         let find = move || {
             let get = blocks.getter();

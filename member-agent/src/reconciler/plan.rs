@@ -87,7 +87,8 @@ fn step_with_task(assigned: &Assigned, task: &Running) -> Option<Step> {
 
 /// The step for an assignment without a task.
 fn step_without_task(assigned: &Assigned) -> Option<Step> {
-    let (id, generation) = (assigned.id.clone(), assigned.generation);
+    let id = assigned.id.clone();
+    let generation = assigned.generation;
     match (assigned.unassigned, assigned.settled) {
         (false, false) => Some(Step::Start { id, generation }),
         (false, true) => None,
@@ -114,8 +115,10 @@ mod tests {
     fn each_case_has_its_step() {
         use TaskKind::{Cleaning, Working};
         let id = || "a".to_owned();
-        let (start, clean) = (Step::Start { id: id(), generation: 2 }, Step::Clean { id: id(), generation: 2 });
-        let (stop, forget) = (Step::Stop { id: id() }, Step::Forget { id: id(), generation: 2 });
+        let start = Step::Start { id: id(), generation: 2 };
+        let clean = Step::Clean { id: id(), generation: 2 };
+        let stop = Step::Stop { id: id() };
+        let forget = Step::Forget { id: id(), generation: 2 };
         let cases = [
             ("new work", Some(assigned(2, false, true, false)), None, Some(&start)),
             ("settled work", Some(assigned(2, false, true, true)), None, None),

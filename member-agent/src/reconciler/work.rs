@@ -331,7 +331,8 @@ impl Dispatcher {
     async fn failure(&self, id: &str, work: &Work, mut problem: Problem) -> Report {
         match work.underlying() {
             Work::Scan(scan) => {
-                let (generation, request) = (scan.generation, scan.request.clone());
+                let generation = scan.generation;
+                let request = scan.request.clone();
                 Report::Scan(ScanReport {
                     generation,
                     request,

@@ -177,7 +177,8 @@ async fn download_file(nodes: &NodesBackend, folder: &Path, path: RelativePath, 
     let mut output = fs::File::create_new(folder.join(path.as_str())).map_err(unwritten)?;
     let offsets = (0..file.size.div_ceil(RANGE_BYTES)).map(|number| number * RANGE_BYTES);
     let mut ranges = stream::iter(offsets).map(|offset| nodes.read(&path, None, offset, RANGE_BYTES)).buffered(RANGES);
-    let (mut hasher, mut size) = (blake3::Hasher::new(), 0);
+    let mut hasher = blake3::Hasher::new();
+    let mut size = 0;
     while let Some(data) = ranges.try_next().await.map_err(|error| Error::Read(path.clone(), Box::new(error)))? {
         size += data.len() as u64;
         hasher.update(&data);

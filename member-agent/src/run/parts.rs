@@ -116,7 +116,8 @@ impl PeerParts {
         kubernetes: Option<&Kubernetes>,
         sharing: &watch::Sender<Vec<Node>>,
     ) -> Result<Self, StartError> {
-        let (agent, memory) = (&opened.agent, config.memory);
+        let agent = &opened.agent;
+        let memory = config.memory;
         let is_cluster_agent = agent.node.is_none();
         let trust_domain = TrustDomain::new(agent.trust_domain.clone()).map_err(StartError::TrustDomain)?;
         let nodes = Nodes::new(

@@ -83,8 +83,10 @@ impl Profile {
 
     /// Refreshes the report periodically, and whenever the nodes, the routes, the engines' data or the volumes change.
     pub(super) async fn keep(self, reported: watch::Sender<AgentReport>, cancel: CancellationToken) {
-        let (mut changed, mut unmet) = (self.nodes.changed(), self.workers.subscribe_unmet());
-        let (mut engine_data, mut staged) = (self.engines.watch_data(), self.volumes.watch_staged());
+        let mut changed = self.nodes.changed();
+        let mut unmet = self.workers.subscribe_unmet();
+        let mut engine_data = self.engines.watch_data();
+        let mut staged = self.volumes.watch_staged();
         let mut peers = self.unreachable_peers.clone();
         loop {
             tokio::select! {

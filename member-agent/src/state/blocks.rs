@@ -158,9 +158,11 @@ async fn push_missing(link: &HubLink, blocks: &BlockStore, root: Root, namespace
     let mut lacking = missing(link, blocks, root).await?;
     while !lacking.is_empty() {
         let mut client = link.client(OP).await?;
-        let (store, namespace) = (blocks.clone(), namespace.to_owned());
+        let store = blocks.clone();
+        let namespace = namespace.to_owned();
         let read = move || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             // The blocks were found from the top down, and are sent from the bottom up. An interrupted push then leaves
             // mostly complete subtrees, which the next push skips.
             while batch.len() < BLOCKS_PER_CALL
@@ -250,7 +252,8 @@ pub async fn pull_all(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Re
         let next = wanted.split_off(wanted.len().saturating_sub(CONCURRENT_CALLS * NAMES_PER_CALL));
         let store = blocks.clone();
         let look = move || {
-            let (mut below, mut lacking) = (Vec::new(), Vec::new());
+            let mut below = Vec::new();
+            let mut lacking = Vec::new();
             for hash in next {
                 // An unreadable block is fetched again, like a missing one.
                 match store.get_and_keep(&hash) {
@@ -291,7 +294,8 @@ async fn download(
     if !fetched.contains_key(first) {
         return Err(Error::OtherBytes { block: *first });
     }
-    let (store, all) = (blocks.clone(), fetched.values().cloned().collect::<Vec<_>>());
+    let store = blocks.clone();
+    let all = fetched.values().cloned().collect::<Vec<_>>();
     let put = fluvial_runtime::spawn_blocking(move || store.put_all(&all)).await;
     put.map_err(|_| Error::Ending { op: PULL })?.map_err(Error::Store)?;
     Ok(fetched)
@@ -309,7 +313,8 @@ pub async fn pull_once(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> R
 /// Like [`pull_all`], for a full pass or scan. A version that the store already holds is only checked, because pulling
 /// it would keep its blocks for days after the next version has replaced it.
 pub async fn pull_unless_intact(link: &HubLink, blocks: &BlockStore, roots: &[Root]) -> Result<(), Error> {
-    let (store, roots) = (blocks.clone(), roots.to_vec());
+    let store = blocks.clone();
+    let roots = roots.to_vec();
     let others = fluvial_runtime::spawn_blocking(move || store.renew_holds(roots)).await;
     pull_all(link, blocks, &others.map_err(|_| Error::Ending { op: "pull blocks" })?).await
 }
@@ -345,7 +350,8 @@ pub async fn fetch_with(
     mut more: Vec<BlockHash>,
 ) -> Result<(Bytes, Vec<Bytes>), Error> {
     more.truncate(NAMES_PER_CALL);
-    let (store, others) = (blocks.clone(), more.clone());
+    let store = blocks.clone();
+    let others = more.clone();
     let read = move || {
         let first = store.get_and_keep(&hash)?;
         let mut bytes = first.len();

@@ -177,7 +177,8 @@ impl DataDir {
     /// If a check fails, in which case no file is replaced, or if a file cannot be written.
     pub fn set_certificate(&self, agent: &AgentFile, certificate: &str, ca: &str) -> Result<Bundle, Error> {
         let bundle = Bundle::new(certificate, &self.key()?, ca).map_err(Error::Bundle)?;
-        let (found, expected) = (verified(&bundle, &agent.trust_domain)?.identity, agent.identity());
+        let found = verified(&bundle, &agent.trust_domain)?.identity;
+        let expected = agent.identity();
         if found != expected {
             return Err(Error::OtherIdentity { found: found.path(), expected: expected.path() });
         }
@@ -224,7 +225,8 @@ mod tests {
         let agent = r#"{"cluster": "a", "trust_domain": "one.test", "hubs": [], "instance": "i"}"#;
         let agent: AgentFile = serde_json::from_str(agent).unwrap();
         let offer = |domain: &str, cluster: &str| {
-            let (now, identity) = (Timestamp::now(), Identity::Cluster { name: cluster.into() });
+            let now = Timestamp::now();
+            let identity = Identity::Cluster { name: cluster.into() };
             let authority = Authority::generate(TrustDomain::new(domain).unwrap(), now).unwrap();
             let leaf = authority.issue_for_key(&dir.key().unwrap(), &identity, &[], now, LEAF_LIFETIME).unwrap();
             dir.set_certificate(&agent, &leaf.cert_pem, &authority.cert_pem())

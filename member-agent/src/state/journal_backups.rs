@@ -57,7 +57,8 @@ impl JournalBackups {
 
     async fn save_changed(&self, is_last: bool) {
         let due: Vec<(String, Gate)> = {
-            let (mut state, now) = (self.state(), Instant::now());
+            let mut state = self.state();
+            let now = Instant::now();
             state.not_before.retain(|_, time| *time > now && !is_last);
             let due = state.changed.iter().filter(|(job, _)| !state.not_before.contains_key(*job));
             due.map(|(job, gate)| (job.clone(), gate.clone())).collect()

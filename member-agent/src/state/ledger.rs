@@ -173,7 +173,8 @@ impl Ledger {
         rows::write(&mut connection, &changes, &self.inner.secrets).map_err(|fault| fault.during(op))?;
         let is_assigned = |change: &Change| matches!(change, Change::Assign(_) | Change::Forget(_));
         let is_reported = |change: &Change| matches!(change, Change::StoreReport(..) | Change::Resend);
-        let (assigned, reported) = (changes.iter().any(is_assigned), changes.iter().any(is_reported));
+        let assigned = changes.iter().any(is_assigned);
+        let reported = changes.iter().any(is_reported);
         let has_unused_secret = {
             let mut held = self.state();
             let dropped: HashSet<String> = changes.iter().flat_map(|change| dropped_secrets(&held, change)).collect();
@@ -290,7 +291,8 @@ impl Ledger {
 
     /// Returns the dataset of this name that has a cache assignment; the most recently assigned if there are several.
     pub fn cached_dataset(&self, namespace: &str, name: &str) -> Option<DatasetKey> {
-        let (held, caches) = (self.state(), caches_of(namespace, name));
+        let held = self.state();
+        let caches = caches_of(namespace, name);
         let found =
             held.with_prefix(&caches).map(|entry| &entry.assignment).filter(|assignment| !assignment.unassigned);
         found.max_by_key(|assignment| assignment.generation).map(|assignment| assignment.work.dataset().clone())

@@ -80,7 +80,9 @@ mod tests {
         for limit in [MemoryLimit::MIN, MemoryLimit::MIN + 1, 250 * MIB, 640 * MIB, 3 << 30, 1 << 40] {
             let memory = MemoryLimit::new(limit).unwrap();
             let InFlight { parts, asked, pieces } = memory.in_flight();
-            let (served, relayed, copy) = (memory.served(), memory.relayed(), memory.bytes_per_copy());
+            let served = memory.served();
+            let relayed = memory.relayed();
+            let copy = memory.bytes_per_copy();
             assert!(
                 u64::from(parts) * PART_BYTES >= RANGE_BYTES && asked > 0 && pieces > 0 && served > 0 && relayed > 0
             );

@@ -93,7 +93,8 @@ mod tests {
     async fn expired_lease_reduces_rate_until_renewed() {
         let rates = Rates::default();
         rates.receive(lease_message(30_000, &[("m", Some(10 << 20)), ("free", None)]));
-        let (capped, free) = (rates.of("m").await, rates.of("free").await);
+        let capped = rates.of("m").await;
+        let free = rates.of("free").await;
         assert_eq!((capped.now(), free.now()), (Some(10 << 20), None));
         tokio::time::advance(Duration::from_secs(31)).await;
         assert_eq!((capped.now(), free.now()), (Some(1 << 20), None));

@@ -82,12 +82,14 @@ impl Meter {
     /// Saves and reports until dropped. `in_pods` lists the datasets that pods on this machine have mounted.
     pub(crate) async fn run(self: Arc<Self>, in_pods: impl Fn() -> Vec<DatasetKey> + Sync) {
         let saving = async {
-            let (mut noted, mut is_failing) = (Instant::now(), false);
+            let mut noted = Instant::now();
+            let mut is_failing = false;
             loop {
                 tokio::time::sleep(TICK).await;
                 let mut mounted = Vec::new();
                 if noted.elapsed() >= MOUNTED_INTERVAL {
-                    (mounted, noted) = (in_pods(), Instant::now());
+                    mounted = in_pods();
+                    noted = Instant::now();
                 }
                 let saved = self.with_outbox(move |meter, outbox| meter.save(outbox, &mounted)).await;
                 if let (Err(status), false) = (&saved, is_failing) {

@@ -195,7 +195,8 @@ impl Workers {
 
     /// Whether this node is a worker for the dataset.
     pub fn is_local_worker(&self, uid: &str) -> bool {
-        let (nodes, requirements) = (self.nodes.borrow(), self.requirements_of(uid));
+        let nodes = self.nodes.borrow();
+        let requirements = self.requirements_of(uid);
         let is_own = |node: &Node| node.name == self.own;
         if let Some(named) = &requirements.named {
             return named.contains(&self.own);
@@ -207,7 +208,8 @@ impl Workers {
 
     /// Waits until this node's worker status for the dataset equals `kept`.
     pub async fn until_worker_status(&self, uid: &str, kept: bool) {
-        let (mut nodes, mut by_dataset) = (self.nodes.clone(), self.by_dataset.subscribe());
+        let mut nodes = self.nodes.clone();
+        let mut by_dataset = self.by_dataset.subscribe();
         loop {
             nodes.borrow_and_update();
             by_dataset.borrow_and_update();

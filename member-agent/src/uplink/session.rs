@@ -83,7 +83,8 @@ pub(super) async fn hold(uplink: &mut Uplink, address: &str) -> Result<Ended, Se
             }
         };
         let channel = channel.map_err(SessionError::Connect)?;
-        let (position, newest_epoch) = (uplink.ledger.position(), uplink.ledger.newest_epoch());
+        let position = uplink.ledger.position();
+        let newest_epoch = uplink.ledger.newest_epoch();
         let agent_report = profile(&uplink.profile.borrow_and_update());
         let hello = Hello { epoch: position.epoch, cursor: position.cursor, agent_report, newest_epoch };
         out.try_send(envelope(Outbound::Hello(hello))).map_err(|_| SessionError::Stuck)?;
@@ -258,7 +259,8 @@ impl Session<'_> {
                     mentioned.remove(&withdraw.id);
                 }
                 // The acknowledgement promises that the change is on disk, so the ledger comes first.
-                let (id, generation) = (withdraw.id.clone(), withdraw.generation);
+                let id = withdraw.id.clone();
+                let generation = withdraw.generation;
                 self.ledger(move |ledger| ledger.unassign(&id, generation)).await?;
                 self.acknowledge(withdraw.id, withdraw.generation, String::new()).await?;
             }
@@ -308,8 +310,8 @@ impl Session<'_> {
 
     async fn welcome(&mut self, welcome: Welcome, channel: &Channel) -> Result<(), SessionError> {
         let epoch = welcome.epoch;
-        let (position, newest) =
-            (self.uplink.ledger.position(), self.ledger(move |ledger| ledger.record_epoch(epoch)).await?);
+        let position = self.uplink.ledger.position();
+        let newest = self.ledger(move |ledger| ledger.record_epoch(epoch)).await?;
         if epoch < newest {
             return Err(SessionError::Protocol("the hub is one of the hubs replaced by a restore"));
         }

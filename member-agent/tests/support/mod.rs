@@ -239,7 +239,8 @@ pub async fn agent(data_dir: &Path) -> RunningAgent {
     // A test may drop an agent in the middle of a copy. Its successor in this process must wait for its unfinished writes.
     static TRANSFER: std::sync::LazyLock<fluvial_member_agent::TransferContext> =
         std::sync::LazyLock::new(Default::default);
-    let (data_dir, node_name) = (data_dir.to_owned(), Some("node-1".to_owned()));
+    let data_dir = data_dir.to_owned();
+    let node_name = Some("node-1".to_owned());
     let config = AgentConfig { data_dir, node_name, transfer: TRANSFER.clone(), ..AgentConfig::default() };
     fluvial_member_agent::Agent::start(config).await.unwrap()
 }
@@ -359,7 +360,8 @@ impl Service {
             for ask in asks {
                 send(FromHub::Ask(ask)).await.map_err(gone)?;
             }
-            (sent, first) = (revision, false);
+            sent = revision;
+            first = false;
             tokio::select! {
                 _ = changed.changed() => {}
                 _ = beat.tick() => send(FromHub::Heartbeat(Heartbeat { sequence: 0 })).await.map_err(gone)?,
@@ -369,7 +371,8 @@ impl Service {
                         Some(FromAgent::Ack(ack)) => self.note(|memory| memory.acks.push((ack.id, ack.generation, ack.refused))),
                         Some(FromAgent::Report(report)) => {
                             let parsed = serde_json::from_slice(&report.report).unwrap();
-                            let (id, generation) = (report.id, report.generation);
+                            let id = report.id;
+                            let generation = report.generation;
                             self.note(|memory| memory.reports.push((id.clone(), generation, parsed)));
                             if self.memory().store_reports {
                                 send(FromHub::ReportStored(Ack { id, generation, refused: String::new() })).await.map_err(gone)?;

@@ -83,7 +83,8 @@ pub fn copy_between(
 ) -> BoxFuture<'static, Result<CopyReport, TransferError>> {
     async move {
         job.check()?;
-        let (cancel, buffered) = (ctx.cancel.clone(), Buffered::default());
+        let cancel = ctx.cancel.clone();
+        let buffered = Buffered::default();
         let stopped = cancel.cancelled().then(|()| buffered.drain(STOP_LIMIT));
         // All tasks of the copy are in sets that abort them on drop, so leaving this `select!` stops the copy.
         tokio::select! {

@@ -387,7 +387,8 @@ impl TransferError {
 
     /// Maps an I/O error to the matching variant.
     pub fn io(op: &'static str, backend: &str, path: &str, source: io::Error) -> Self {
-        let (backend, path) = (backend.to_owned(), path.to_owned());
+        let backend = backend.to_owned();
+        let path = path.to_owned();
         match source.kind() {
             io::ErrorKind::NotFound => Self::NotFound { op, backend, path },
             io::ErrorKind::PermissionDenied => Self::Denied { op, backend, path, cause: String::new() },

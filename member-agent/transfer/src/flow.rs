@@ -126,7 +126,8 @@ impl Flow {
         let Limits { streams, part_size, .. } = limits;
         let most = if matches!(source.max(target), End::Store | End::Relay) { limits.most_streams } else { None };
         let memory = limits.memory.clamp(part_size, most.unwrap_or(streams) as u64 * part_size);
-        let (memory_units, parts) = (memory.div_ceil(MEMORY_UNIT) as u32, (memory / part_size) as u32);
+        let memory_units = memory.div_ceil(MEMORY_UNIT) as u32;
+        let parts = (memory / part_size) as u32;
         let mut windows = [FILES_PER_STREAM, 1].map(|each| Window::new(streams * each, most.map(|most| most * each)));
         if source == End::Relay {
             windows.iter_mut().for_each(Window::open_fully);
@@ -222,7 +223,8 @@ impl Flow {
             *next_start = Instant::now().max(*next_start) + self.spacing(load, bytes);
         }
         let ticket = self.state().windows[load as usize].begin();
-        let (began, is_disturbed) = (Instant::now(), Arc::default());
+        let began = Instant::now();
+        let is_disturbed = Arc::default();
         Ok(Slot { flow: self.clone(), load, bytes, ticket, began, is_disturbed, _memory: memory })
     }
 
@@ -280,11 +282,13 @@ impl Flow {
     pub(crate) async fn watch(&self, show: impl Fn(Option<Bottleneck>)) -> Infallible {
         let processors = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         loop {
-            let (began, used) = (Instant::now(), processor_seconds());
+            let began = Instant::now();
+            let used = processor_seconds();
             tokio::time::sleep(PERIOD).await;
             let load = (processor_seconds() - used) / began.elapsed().as_secs_f64() / processors;
             let State { accounts, windows, ranges } = &mut *self.state();
-            let ([files, parts], bottleneck) = (windows.each_ref().map(Window::limit), accounts.bottleneck(load));
+            let [files, parts] = windows.each_ref().map(Window::limit);
+            let bottleneck = accounts.bottleneck(load);
             tracing::debug!(files, parts, ranges = ranges.count(), load, ?bottleneck, "flow of a copy");
             show(bottleneck);
             // The statistics age only after a transfer has ended, because on a slow connection many periods pass
@@ -320,7 +324,10 @@ impl Slot {
 
     /// Runs a call, and reports its failures and throttled requests to the window.
     async fn listen<T, E>(&self, step: Step, call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-        let (flow, load, ticket, is_disturbed) = (self.flow.clone(), self.load, self.ticket, self.is_disturbed.clone());
+        let flow = self.flow.clone();
+        let load = self.load;
+        let ticket = self.ticket;
+        let is_disturbed = self.is_disturbed.clone();
         let listener = move |signal| {
             flow.note(step, signal);
             if matches!(signal, Signal::Throttled | Signal::Failed) {
@@ -354,7 +361,8 @@ impl Slot {
     where
         F: Future<Output = Result<T, E>>,
     {
-        let (flow, began) = (&self.flow, Instant::now());
+        let flow = &self.flow;
+        let began = Instant::now();
         let may_split = flow.adapts && self.bytes >= flow.part_size && flow.ends[0] == End::Store;
         let count = if may_split { flow.state().ranges.count() } else { 1 };
         let start = |number: u64| (self.bytes * number / count).next_multiple_of(alignment).min(self.bytes);

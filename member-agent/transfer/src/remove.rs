@@ -28,7 +28,8 @@ pub async fn remove_mirror(
     ctx: CopyContext,
 ) -> Result<(), TransferError> {
     let location = permit.target();
-    let (journal, mode) = (ctx.journal.clone(), Mode::Mirror { previous, rules: MirrorRules::unlimited() });
+    let journal = ctx.journal.clone();
+    let mode = Mode::Mirror { previous, rules: MirrorRules::unlimited() };
     let report = copy(CopyJob { mode, ..CopyJob::new(job, Vec::new(), location.clone()) }, ctx).await?;
     let target = location.open_in_place()?;
     // Look first, because removing a missing object leaves a delete marker in a bucket with versions.

@@ -155,7 +155,8 @@ async fn run(
 ) -> Result<Scanned, TransferError> {
     let scratch = blocks.scratch()?;
     let previous = history.listing.as_deref().and_then(Listing::open_kept);
-    let (lookups, reads) = (Flow::new(LOOKUPS, End::Store, End::Local), Semaphore::new(CONCURRENT_READS));
+    let lookups = Flow::new(LOOKUPS, End::Store, End::Local);
+    let reads = Semaphore::new(CONCURRENT_READS);
     let scanner = Scanner { mounts, previous, copied: history.copied.clone(), lookups, reads };
     // If the changes since the last scan are known, listing only those is enough.
     if let Some(scan) = Box::pin(scanner.changes(scratch.path(), &history, &blocks)).await? {
@@ -184,7 +185,8 @@ async fn run(
     let previous = scanner.previous;
     blocking(move || {
         let mut known = previous.as_ref().map(Rows::of);
-        let (mut has_digests, mut has_rewrites) = (false, false);
+        let mut has_digests = false;
+        let mut has_rewrites = false;
         let built = described.build(&blocks, |row| {
             if row.entry.digest().is_some() {
                 has_digests = true;
@@ -242,7 +244,8 @@ fn finish(
         let names: Vec<_> = roots.map(|root| root.to_string()).chain([generation_name(history.generation)]).collect();
         listing.keep(kept, &names, manifests)?;
     }
-    let (digested, listed_root) = (current.is_some(), (listed != root).then_some(listed));
+    let digested = current.is_some();
+    let listed_root = (listed != root).then_some(listed);
     Ok(Scan { root: current.unwrap_or(root), totals, digested, listed_root, carried, has_rewrites: false, skipped })
 }
 
@@ -263,7 +266,8 @@ fn patched(
         let built = edits.as_ref().and_then(|edits| blocks.patch(base, &Vec::from_iter(edits.iter().map(viewed))));
         built.map_or_else(|| listing.build(blocks, |row| Ok(view(&row.entry))), Ok)
     };
-    let (built, listed) = (build(before.root, Entry::clone)?, build(before.listed, Entry::without_digest)?.root);
+    let built = build(before.root, Entry::clone)?;
+    let listed = build(before.listed, Entry::without_digest)?.root;
     // Comparing whole manifests is the last resort, because a manifest with digests shares no block with one without.
     let current = history.current.filter(|current| {
         let is_there = |(path, entry): &Edit| {
@@ -295,9 +299,12 @@ impl Scanner<'_> {
         let tables = Tables::present_in(&fresh)?;
         let fresh = self.describe_all(fresh, true).await?;
         Box::pin(self.complete_tables(scratch, tables, &fresh)).await?;
-        let (mounts, history, blocks) = (self.mounts.to_vec(), history.clone(), blocks.clone());
+        let mounts = self.mounts.to_vec();
+        let history = history.clone();
+        let blocks = blocks.clone();
         blocking(move || {
-            let (mut rows, mut has_rewrites) = (Rows::of(&fresh), false);
+            let mut rows = Rows::of(&fresh);
+            let mut has_rewrites = false;
             while let Some(row) = rows.next()? {
                 let digest = row.entry.digest();
                 has_rewrites |= digest.is_some() && kept.get(&row.path)?.is_none_or(|it| it.entry.digest() != digest);
@@ -344,12 +351,19 @@ impl Scanner<'_> {
         self.lookups.prepare(0);
         let details: Vec<_> = self.mounts.iter().map(|mount| (mount.backend.source_detail(), asks(mount))).collect();
         let details: Arc<[_]> = details.into();
-        let (described, mut after) = (Listing::create(&listed.file().with_extension("described"))?, None);
+        let described = Listing::create(&listed.file().with_extension("described"))?;
+        let mut after = None;
         loop {
-            let (listing, previous, details) = (listed.clone(), self.previous.clone(), details.clone());
-            let (written, cursor, copied) = (described.clone(), after.take(), self.copied.clone());
+            let listing = listed.clone();
+            let previous = self.previous.clone();
+            let details = details.clone();
+            let written = described.clone();
+            let cursor = after.take();
+            let copied = self.copied.clone();
             let page = blocking(move || {
-                let (page, mut done, mut open) = (listing.page(cursor.as_ref())?, Vec::new(), Vec::new());
+                let page = listing.page(cursor.as_ref())?;
+                let mut done = Vec::new();
+                let mut open = Vec::new();
                 let Some(last) = page.last().map(|row| row.path.clone()) else { return Ok(None) };
                 let mut known = previous.as_ref().map(|previous| Rows::after(previous, cursor));
                 for mut row in page {
@@ -406,13 +420,15 @@ impl Scanner<'_> {
 
     async fn look_up(&self, row: &mut Listed, known: Option<Listed>) -> Result<(), TransferError> {
         let mount = &self.mounts[row.mount];
-        let (backend, path) = (&*mount.backend, mount.below(&row.path));
+        let backend = &*mount.backend;
+        let path = mount.below(&row.path);
         if asks(mount) && is_described(row) {
             row.tag = Tag(tag_in(&row.tag).to_owned());
         } else if asks(mount) {
             if !row.entry.is_directory() {
                 let found = self.lookups.request(Step::Source, backend.stat(&path)).await?;
-                (row.entry, row.tag) = (found.entry, found.tag);
+                row.entry = found.entry;
+                row.tag = found.tag;
             } else if !row.tag.0.is_empty() {
                 let mode = self.lookups.request(Step::Source, backend.directory_mode(&path)).await?;
                 row.entry = Entry::Directory { mode: mode.unwrap_or(DIRECTORY_MODE) };

@@ -81,11 +81,15 @@ impl Source for Counted {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_object_is_assembled_from_the_one_in_the_mirror() {
-    let (minio, bench, path) = (Minio::start(), Bench::new(), RelativePath::parse("table").unwrap());
-    let (from, to) = (minio.location("source"), minio.location("mirror"));
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let path = RelativePath::parse("table").unwrap();
+    let from = minio.location("source");
+    let to = minio.location("mirror");
     let source = Arc::new(ReadOnly(Counted { backend: from.open().unwrap(), bytes: AtomicU64::new(0) }));
     let attributes = Attributes { content_type: Some("text/csv".into()), ..Attributes::default() };
-    let (mut data, mut previous) = (bytes(1, 18 << 20), None);
+    let mut data = bytes(1, 18 << 20);
+    let mut previous = None;
     for expected in [18 << 20..19 << 20, 1..512 << 10] {
         data.insert(3 << 20, 7);
         let file = File { size: data.len() as u64, mtime_ns: 1, mode: 0o644, digest: None };

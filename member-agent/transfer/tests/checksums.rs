@@ -161,7 +161,8 @@ async fn corrupted_symlink_upload_is_detected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_back_finds_trailing_data() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     write(&bench.path("source"), "file", b"1", 0o644, 1);
     let proxy = Proxy::start(minio.port, |asked| match asked.value("range").as_deref() {
         Some("bytes=0-1") => Act::Reply(206, "12".into()),

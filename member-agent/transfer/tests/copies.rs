@@ -116,7 +116,8 @@ async fn source_differing_from_its_manifest_is_rejected() {
 // Promise: datasets/directory-modes
 #[tokio::test(flavor = "multi_thread")]
 async fn directory_modes_survive_a_bucket_and_the_manifest_decides_for_a_home() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     let modes = [("", 0o750), ("private", 0o700), ("private/frozen", 0o555), ("plain", 0o755), ("empty", 0o1777)];
     let chmod = |path: &str, mode| fs::set_permissions(bench.path(path), fs::Permissions::from_mode(mode)).unwrap();
     let modes_of =
@@ -184,7 +185,8 @@ async fn the_next_copy_of_a_series_reads_only_what_changed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_file_or_one_object_is_a_tree_of_one_file() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     write(&bench.path("source"), "model", b"weights", 0o640, 1);
     copy(job("1", local(&bench.path("source/model")), minio.location("model")), bench.context()).await.unwrap();
     for (id, key) in [("object", "model/model"), ("prefix", "model")] {

@@ -30,7 +30,8 @@ struct Machine {
 
 impl Machine {
     fn new(cloud: Cloud) -> Self {
-        let (home, tokens) = (tempfile::tempdir().unwrap(), Tokens::start(Duration::from_hours(1)));
+        let home = tempfile::tempdir().unwrap();
+        let tokens = Tokens::start(Duration::from_hours(1));
         let machine = Self { cloud, home, tokens, variables: "HOME=$HOME PATH=$HOME:/usr/bin:/bin".to_owned() };
         machine.write("proof", format!("{PROOF}\n"));
         machine
@@ -279,7 +280,8 @@ async fn google_takes_every_type_of_file_from_the_agent_and_only_keys_from_users
         (key, "key-"),
     ] {
         machine.write("file", &file).signs(AGENT, expected).await;
-        let (mut stored, before) = (machine.location(""), machine.tokens.state().asked.len());
+        let mut stored = machine.location("");
+        let before = machine.tokens.state().asked.len();
         stored.secrets.insert("credential".into(), machine.expand(&file.to_string()).into());
         for _ in 0..3 {
             let signed = async { sign(&Account::open(&stored, Cloud::Google, BUCKET)?).await }.await;

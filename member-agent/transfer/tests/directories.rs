@@ -71,7 +71,8 @@ fn a_comparison_names_an_unreadable_directory_that_only_the_target_has() {
 async fn completed_read_only_file_is_not_opened_for_writing_again() {
     let bench = Bench::new();
     let target = local(&bench.path("target")).open_target().unwrap();
-    let (path, file) = (path("file"), File { size: 1, mtime_ns: 1, mode: 0o444, digest: None });
+    let path = path("file");
+    let file = File { size: 1, mtime_ns: 1, mode: 0o444, digest: None };
     let upload = target.begin(&path, &file, &Attributes::default()).await.unwrap();
     let receipt = target.put_part(&path, &upload, 0, 0, Bytes::from_static(b"1")).await.unwrap();
     assert!(target.can_continue(&path, &upload).await.unwrap());
@@ -101,7 +102,8 @@ async fn entry_replaced_by_another_type_has_changed() {
 async fn file_system_that_rounds_times_fails_the_first_file_and_says_so() {
     let bench = Bench::new();
     write(&bench.path("source"), "file", b"1", 0o644, 1_500_000_000);
-    let (image, disk) = (bench.path("image"), bench.path("disk"));
+    let image = bench.path("image");
+    let disk = bench.path("disk");
     fs::create_dir(&disk).unwrap();
     let run = |command: &mut Command| {
         let output = command.output().unwrap();
@@ -131,7 +133,8 @@ async fn finished_copy_is_made_again_if_its_target_is_gone() {
 #[tokio::test]
 async fn scans_leave_no_listing_behind() {
     let bench = Bench::new();
-    let (source, blocks) = (at_root(local(&bench.path("source"))), bench.blocks());
+    let source = at_root(local(&bench.path("source")));
+    let blocks = bench.blocks();
     scan(&source, &blocks, CancellationToken::new()).await.unwrap_err();
     write(&bench.path("source"), "file", b"1", 0o644, 1);
     let root = scan(&source, &blocks, CancellationToken::new()).await.unwrap().root;
@@ -159,7 +162,8 @@ async fn discarded_copy_of_an_empty_tree_leaves_no_directory() {
 fn a_closed_directory_is_reported_and_its_mirror_is_kept_until_it_opens_again() {
     let bench = Bench::new();
     unprivileged(&bench, async {
-        let (source, target) = (local(&bench.path("source")), local(&bench.path("mirror")));
+        let source = local(&bench.path("source"));
+        let target = local(&bench.path("mirror"));
         write(&bench.path("source"), "closed/file", b"1", 0o644, 1);
         for (mode, failed) in [(0o755, 0), (0, 1), (0o555, 0)] {
             fs::set_permissions(bench.path("source/closed"), Permissions::from_mode(mode)).unwrap();

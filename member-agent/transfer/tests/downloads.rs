@@ -21,7 +21,8 @@ async fn upload(minio: &Minio, bench: &Bench, data: &[u8]) -> CopyReport {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broken_download_continues_after_its_last_whole_chunk() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     let size = 2 * PART + 1100 * KIB + 1;
     let uploaded = upload(&minio, &bench, &bytes(1, size)).await;
     let starts = Arc::new(Mutex::new(Vec::new()));
@@ -46,12 +47,14 @@ async fn a_broken_download_continues_after_its_last_whole_chunk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_that_is_replaced_while_its_download_is_broken_is_not_mixed_with_its_successor() {
-    let (minio, bench) = (Arc::new(Minio::start()), Bench::new());
+    let minio = Arc::new(Minio::start());
+    let bench = Bench::new();
     upload(&minio, &bench, &bytes(1, 2 * PART)).await;
     let successor: &[u8] = bytes(2, 2 * PART).leak();
     // The proxy outlives the test, so it must not keep the server running.
-    let (store, runtime, is_replaced) =
-        (Arc::downgrade(&minio), tokio::runtime::Handle::current(), AtomicBool::new(false));
+    let store = Arc::downgrade(&minio);
+    let runtime = tokio::runtime::Handle::current();
+    let is_replaced = AtomicBool::new(false);
     let proxy = Proxy::start(minio.port, move |asked| match asked.value("range").as_deref() {
         Some("bytes=2097152-4194303") => Act::Truncate(700 << 10),
         Some("bytes=2621440-4194303") if !is_replaced.swap(true, Ordering::SeqCst) => {
@@ -67,7 +70,8 @@ async fn an_object_that_is_replaced_while_its_download_is_broken_is_not_mixed_wi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn zeros_become_holes() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     let uploaded = upload(&minio, &bench, &[bytes(1, 5000), vec![0; 2 * PART], bytes(2, 3)].concat()).await;
     let report =
         copy(job("down", minio.location("tree"), local(&bench.path("target"))), bench.context()).await.unwrap();

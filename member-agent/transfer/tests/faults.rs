@@ -48,7 +48,8 @@ async fn target_corruption_is_detected_and_recopied() {
     for damaged in ["plain.txt", "large/odd"] {
         let bench = Bench::new();
         make_tree(&bench.path("source"));
-        let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
+        let source = local(&bench.path("source"));
+        let target = local(&bench.path("target"));
         let file = bench.path("target.partial").join(damaged);
         let damage: Hook = Box::new(move |path, _| {
             if path.as_str() == damaged {
@@ -74,7 +75,8 @@ async fn target_corruption_is_detected_and_recopied() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_small_files_notices_damage_and_copies_a_changed_file_as_it_is_now() {
     let bench = Bench::new();
-    let (root, damaged) = (bench.path("source"), bench.path("damaged.partial/5"));
+    let root = bench.path("source");
+    let damaged = bench.path("damaged.partial/5");
     (0..20).for_each(|number| write(&root, &number.to_string(), b"listed", 0o640, number));
     let source = local(&root);
     let one_stream = |name| CopyJob { streams: 1, ..job(name, source.clone(), local(&bench.path(name))) };
@@ -101,9 +103,11 @@ async fn a_batch_of_small_files_notices_damage_and_copies_a_changed_file_as_it_i
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_part_from_abandoned_run_retries_the_file() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     make_tree(&bench.path("source"));
-    let (source, target) = (local(&bench.path("source")), minio.location("x"));
+    let source = local(&bench.path("source"));
+    let target = minio.location("x");
     for (late_parts, fails) in [(100, true), (1, false)] {
         let backend = hooked(target.open_target().unwrap(), nothing(), nothing());
         backend.late_parts.store(late_parts, Ordering::Relaxed);
@@ -129,7 +133,8 @@ async fn late_part_from_abandoned_run_retries_the_file() {
 async fn unexpected_file_in_target_fails_verification() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
-    let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
+    let source = local(&bench.path("source"));
+    let target = local(&bench.path("target"));
     let partial = bench.path("target.partial");
     let intrude: Hook = Box::new(move |_, _| fs::write(partial.join("extra"), b"1").unwrap());
     let job = job("1", source.clone(), target.clone());
@@ -146,7 +151,8 @@ async fn unexpected_file_in_target_fails_verification() {
 async fn a_changed_file_is_copied_whole_and_a_new_one_is_left_to_the_next_pass() {
     let bench = Bench::new();
     make_tree(&bench.path("source"));
-    let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
+    let source = local(&bench.path("source"));
+    let target = local(&bench.path("target"));
     let root = bench.path("source");
     let times = AtomicUsize::new(0);
     let change: Hook = Box::new(move |path, offset| {
@@ -170,7 +176,8 @@ async fn constantly_changing_source_fails_naming_the_path() {
     let minio = Minio::start();
     let bench = Bench::new();
     make_tree(&bench.path("source"));
-    let (source, target) = (local(&bench.path("source")), minio.location("x"));
+    let source = local(&bench.path("source"));
+    let target = minio.location("x");
     let root = bench.path("source");
     let change: Hook = Box::new(move |path, _| {
         if path.as_str() == "plain.txt" {
@@ -194,7 +201,8 @@ async fn a_file_that_never_stops_growing_is_copied_if_it_is_only_appended_to() {
     for (size, has_header) in [(100, false), (3 << 20, false), (100, true), (3 << 20, true)] {
         let bench = Bench::new();
         write(&bench.path("source"), "log", &bytes(1, size), 0o644, 1);
-        let (source, target) = (local(&bench.path("source")), local(&bench.path("mirror")));
+        let source = local(&bench.path("source"));
+        let target = local(&bench.path("mirror"));
         let log = std::sync::Mutex::new(fs::File::options().write(true).open(bench.path("source/log")).unwrap());
         let grow: Hook = Box::new(move |_, _| {
             let log = log.lock().unwrap();
@@ -205,7 +213,8 @@ async fn a_file_that_never_stops_growing_is_copied_if_it_is_only_appended_to() {
             }
         });
         let backend = Arc::new(hooked(source.open().unwrap(), grow, nothing()));
-        let (job, mounts) = (mirror(&source, &target, None), vec![OpenMount { path: RelativePath::root(), backend }]);
+        let job = mirror(&source, &target, None);
+        let mounts = vec![OpenMount { path: RelativePath::root(), backend }];
         let report = copy_between(job.clone(), bench.context(), mounts, job.open_target().unwrap()).await.unwrap();
         let is_prefix =
             |copied: Vec<u8>| copied.len() > size && fs::read(bench.path("source/log")).unwrap().starts_with(&copied);
@@ -223,7 +232,8 @@ async fn files_may_vanish_during_a_copy_but_not_most_of_them() {
         let bench = Bench::new();
         let root = bench.path("source");
         (0..10).for_each(|number| write(&root, &number.to_string(), b"1", 0o644, 1));
-        let (source, target) = (local(&root), local(&bench.path("target")));
+        let source = local(&root);
+        let target = local(&bench.path("target"));
         let vanish: Hook = Box::new(move |path, _| {
             if path.as_str().parse::<u64>().unwrap() < vanishing {
                 fs::remove_file(root.join(path.as_str())).unwrap();
@@ -370,7 +380,8 @@ async fn objects_of_another_writer_in_a_shared_target_are_kept() {
     let minio = Minio::start();
     let bench = Bench::new();
     write(&bench.path("source"), "ours", b"1", 0o644, 1);
-    let (source, target) = (local(&bench.path("source")), minio.location("x"));
+    let source = local(&bench.path("source"));
+    let target = minio.location("x");
     let job = CopyJob { shares_target: true, ..job("1", source.clone(), target.clone()) };
     // A first attempt finds the target empty and fails.
     let missing = CopyJob { sources: at_root(local(&bench.path("missing"))), ..job.clone() };
@@ -391,7 +402,8 @@ async fn objects_of_another_writer_in_a_shared_target_are_kept() {
 async fn directory_that_somebody_fills_during_the_copy_is_kept() {
     let bench = Bench::new();
     write(&bench.path("source"), "ours", b"1", 0o644, 1);
-    let (source, target) = (local(&bench.path("source")), local(&bench.path("target")));
+    let source = local(&bench.path("source"));
+    let target = local(&bench.path("target"));
     let directory = bench.path("target");
     let fill: Hook = Box::new(move |_, _| write(&directory, "theirs", b"2", 0o644, 1));
     let mounts = vec![OpenMount { path: RelativePath::root(), backend: source.open().unwrap() }];
@@ -405,7 +417,8 @@ async fn directory_that_somebody_fills_during_the_copy_is_kept() {
 // Promise: migrations/edits
 #[tokio::test(flavor = "multi_thread")]
 async fn finished_copy_is_completed_on_a_new_server() {
-    let (old, new) = (Minio::start(), Minio::start());
+    let old = Minio::start();
+    let new = Minio::start();
     let bench = Bench::new();
     for name in ["a", "b"] {
         write(&bench.path("source"), name, b"1", 0o644, 1);

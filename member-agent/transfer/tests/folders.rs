@@ -359,7 +359,9 @@ async fn hard_links_acls_and_extended_attributes_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_with_a_hard_link_at_the_target_is_replaced_for_a_new_mode() {
     let bench = Bench::new();
-    let (root, target, snapshot) = (bench.path("source"), bench.path("mirror"), bench.path("snapshot"));
+    let root = bench.path("source");
+    let target = bench.path("mirror");
+    let snapshot = bench.path("snapshot");
     fs::create_dir(&snapshot).unwrap();
     for name in ["private", "same"] {
         write(&root, name, name.as_bytes(), 0o644, TIME);
@@ -380,8 +382,10 @@ async fn a_file_with_a_hard_link_at_the_target_is_replaced_for_a_new_mode() {
 // Promise: sync/repair
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_that_reads_back_mends_a_link_that_has_become_an_object() {
-    let (bench, minio) = (Bench::new(), Minio::start());
-    let (root, target) = (bench.path("source"), minio.location("copy"));
+    let bench = Bench::new();
+    let minio = Minio::start();
+    let root = bench.path("source");
+    let target = minio.location("copy");
     write(&root, "1", b"file", 0o644, TIME);
     symlink("1", root.join("link")).unwrap();
     let first = run(&bench, mirror(&local(&root), &target, None)).await;
@@ -396,7 +400,8 @@ async fn a_pass_that_reads_back_mends_a_link_that_has_become_an_object() {
 // Promise: sync/owners-in-buckets
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owners_of_an_inner_copy_are_reported_at_the_source_and_stay_at_the_target() {
-    let (bench, minio) = (Bench::new(), Minio::start());
+    let bench = Bench::new();
+    let minio = Minio::start();
     for key in ["old/homes/file", "old/homes/.fluvial-owners", "new/theirs/.fluvial-owners"] {
         minio.put(key, b"1").await;
     }
@@ -412,8 +417,10 @@ async fn the_owners_of_an_inner_copy_are_reported_at_the_source_and_stay_at_the_
 // Promise: sync/foreign-files
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edited_object_is_not_hidden_by_a_file_with_the_name_of_its_directory() {
-    let (bench, minio) = (Bench::new(), Minio::start());
-    let (root, target) = (bench.path("source"), minio.location("copy"));
+    let bench = Bench::new();
+    let minio = Minio::start();
+    let root = bench.path("source");
+    let target = minio.location("copy");
     for name in ["docs/edited", "stays", "too"] {
         write(&root, name, b"ours", 0o644, TIME);
     }

@@ -28,7 +28,8 @@ async fn overlaps(target: &Location, other: &Location) -> bool {
 }
 
 fn token(fleet: &str, path: &str, counter: u64) -> Token {
-    let (fleet, writer) = (Fleet { id: fleet.into(), epoch: 1 }, format!("pass {counter}"));
+    let fleet = Fleet { id: fleet.into(), epoch: 1 };
+    let writer = format!("pass {counter}");
     let claim = Claim { fleet, copy: "c".into(), path: path.into(), counter, writer, ..Claim::default() };
     Token { claim, known: counter - 1, ..Token::default() }
 }
@@ -80,7 +81,8 @@ async fn first_pass_of_an_empty_source_is_refused_inside_another_source() {
 // Promise: ownership/buckets
 #[tokio::test(flavor = "multi_thread")]
 async fn probe_tells_a_second_name_from_a_second_server_and_leaves_nothing() {
-    let (one, two) = (Minio::start(), Minio::start());
+    let one = Minio::start();
+    let two = Minio::start();
     one.put("data/file", b"source").await;
     let mut alias = one.location("data/copy");
     let endpoint = alias.options["endpoint"].replace("127.0.0.1", "localhost");
@@ -111,9 +113,12 @@ async fn sftp_directory_is_judged_by_its_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_fences_a_stale_hub_and_another_fleet_on_every_agent() {
-    let (minio, sshd, folder) = (Minio::start(), Sshd::start(&bed("sshd"), ""), Bench::new());
+    let minio = Minio::start();
+    let sshd = Sshd::start(&bed("sshd"), "");
+    let folder = Bench::new();
     for storage in [local(&folder.path("storage")), minio.location("storage"), sshd.location("storage")] {
-        let (first, second) = (Bench::new(), Bench::new());
+        let first = Bench::new();
+        let second = Bench::new();
         assert_eq!(gate(&first, &storage, token("ours", "a/b", 1)).compare().await.unwrap(), Comparison::Missing);
         for counter in [1, 2, 2, 5] {
             assert!(!is_refused(gate(&first, &storage, token("ours", "a/b", counter))).await, "{}", storage.uri);
@@ -136,7 +141,8 @@ async fn claim_fences_a_stale_hub_and_another_fleet_on_every_agent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn journal_proves_the_ownership_of_a_mirror_that_fills_its_storage() {
     let bench = Bench::new();
-    let (source, storage) = (local(&bench.path("source")), local(&bench.path("storage")));
+    let source = local(&bench.path("source"));
+    let storage = local(&bench.path("storage"));
     fs::create_dir(bench.path("source")).unwrap();
     let pass = async |contents: &str, token| {
         fs::write(bench.path("source/file"), contents).unwrap();
@@ -161,7 +167,8 @@ async fn claim_is_replaced_on_a_store_that_refuses_a_quoted_etag_or_any() {
             }
             _ => Act::Pass,
         });
-        let (storage, bench) = (minio.location_at(proxy.port, prefix), Bench::new());
+        let storage = minio.location_at(proxy.port, prefix);
+        let bench = Bench::new();
         for counter in 1..=3 {
             assert!(!is_refused(gate(&bench, &storage, token("ours", "a", counter))).await, "{prefix}");
         }

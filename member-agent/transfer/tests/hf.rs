@@ -10,7 +10,8 @@ use crate::support::hf::{Hub, TOKEN};
 use crate::support::*;
 
 fn commit(hub: &Hub, revision: &str, seed: u64) -> String {
-    let (weights, config) = (bytes(seed, 3 << 20), seed.to_string());
+    let weights = bytes(seed, 3 << 20);
+    let config = seed.to_string();
     hub.commit(revision, [("README.md", &b"card"[..]), ("onnx/config", config.as_bytes()), ("weights", &weights)])
 }
 
@@ -37,7 +38,8 @@ async fn revisions_directories_and_single_files_are_named_as_in_huggingface_hub(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_is_read_from_its_commit_and_other_readers_notice_a_new_one() {
-    let (hub, weights) = (Hub::start("org/model"), path("weights"));
+    let hub = Hub::start("org/model");
+    let weights = path("weights");
     commit(&hub, "main", 1);
     let [lister, other] = [(); 2].map(|()| hub.location("org/model").open_reader().unwrap());
     let old = listed(&*lister, Detail::Full).await;
@@ -54,8 +56,10 @@ async fn a_listing_is_read_from_its_commit_and_other_readers_notice_a_new_one() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_downloads_only_what_a_commit_changes() {
-    let (hub, bench) = (Hub::start("org/model"), Bench::new());
-    let (source, target) = (hub.location("org/model"), local(&bench.path("mirror")));
+    let hub = Hub::start("org/model");
+    let bench = Bench::new();
+    let source = hub.location("org/model");
+    let target = local(&bench.path("mirror"));
     commit(&hub, "main", 1);
     let first = copy(mirror(&source, &target, None), bench.context()).await.unwrap();
     hub.commit("main", [("README.md", &b"CARD"[..]), ("onnx/config", b"1"), ("moved", &bytes(1, 3 << 20))]);
@@ -74,7 +78,8 @@ async fn a_mirror_downloads_only_what_a_commit_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_limits_and_expired_links_are_outlasted_and_the_token_stays_at_the_hub() {
-    let (hub, weights) = (Hub::start("org/model"), path("weights"));
+    let hub = Hub::start("org/model");
+    let weights = path("weights");
     commit(&hub, "main", 1);
     hub.state().throttled = 1;
     hub.state().pages_elsewhere = true;

@@ -23,7 +23,9 @@ fn mode(path: &Path) -> u32 {
 #[tokio::test]
 async fn upload_replaces_a_file_only_when_complete_and_survives_a_restart() {
     let bench = Bench::new();
-    let (root, a, none) = (bench.path("new/mirror"), path("a"), Attributes::default());
+    let root = bench.path("new/mirror");
+    let a = path("a");
+    let none = Attributes::default();
     let killed = local(&root).open_in_place().unwrap();
     let old = killed.put(&a, &file(3), &Attributes::default(), "old".into()).await.unwrap().tag;
     let reader = fs::File::open(root.join("a")).unwrap();
@@ -95,7 +97,8 @@ fn owner_writes_in_read_only_directories() {
             backend.set_directory_mode(&directory, 0o555).await.unwrap();
         }
         backend.probe(Access::Write).await.unwrap();
-        let (names, read_only) = (["d/a", "d/b", "d/c", "d/e/f", "d/e/g"].map(path), File { mode: 0o444, ..file(1) });
+        let names = ["d/a", "d/b", "d/c", "d/e/f", "d/e/g"].map(path);
+        let read_only = File { mode: 0o444, ..file(1) };
         let puts =
             names.iter().map(async |name| backend.put(name, &read_only, &Attributes::default(), "1".into()).await);
         let tags = futures::future::try_join_all(puts).await.unwrap();
@@ -115,8 +118,11 @@ async fn rename_and_adopt_keep_the_inode_and_spare_hard_links() {
     let bench = Bench::new();
     write(&bench.path("mirror"), "a", b"1", 0o600, 1);
     let inode = |name| fs::metadata(bench.path(name)).unwrap().ino();
-    let (backend, first) = (local(&bench.path("mirror")).open_in_place().unwrap(), inode("mirror/a"));
-    let (a, b, none) = (path("a"), path("d/b"), Attributes::default());
+    let backend = local(&bench.path("mirror")).open_in_place().unwrap();
+    let first = inode("mirror/a");
+    let a = path("a");
+    let b = path("d/b");
+    let none = Attributes::default();
     let stale = backend.stat(&a).await.unwrap().tag;
     let tag = backend.set_mode_and_time(&a, &stale, &file(1)).await.unwrap();
     assert_eq!(backend.stat(&a).await.unwrap().entry, Entry::File(file(1)));
@@ -138,8 +144,10 @@ async fn rename_and_adopt_keep_the_inode_and_spare_hard_links() {
 #[tokio::test]
 async fn no_write_sets_setuid_or_setgid() {
     let bench = Bench::new();
-    let (special, none) = (File { mode: 0o6755, ..file(1) }, Attributes::default());
-    let (home, mirror) = (local(&bench.path("home")).open_target(), local(&bench.path("mirror")).open_in_place());
+    let special = File { mode: 0o6755, ..file(1) };
+    let none = Attributes::default();
+    let home = local(&bench.path("home")).open_target();
+    let mirror = local(&bench.path("mirror")).open_in_place();
     for (root, backend) in [("home", home.unwrap()), ("mirror", mirror.unwrap())] {
         let names @ [put, parts, copied, updated, renamed] =
             &["put", "parts", "copied", "adopted", "renamed"].map(path);

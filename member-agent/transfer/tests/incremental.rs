@@ -29,14 +29,18 @@ pub async fn rescan(blocks: &BlockStore, source: &Location, changes: Option<(Roo
 async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass() {
     for seed in seeds(1, 3) {
         eprintln!("FLUVIAL_SEED={seed}");
-        let (bench, mut random) = (Bench::new(), StdRng::seed_from_u64(seed));
-        let (context, root, mut source) = (bench.context(), bench.path("source"), local(&bench.path("source")));
+        let bench = Bench::new();
+        let mut random = StdRng::seed_from_u64(seed);
+        let context = bench.context();
+        let root = bench.path("source");
+        let mut source = local(&bench.path("source"));
         source.options.insert("skip_unsupported".into(), "true".into());
         let mirrors = ["patched", "full"].map(|name| bench.path(name));
         write(&root, "still/file", b"1", 0o644, 1);
         symlink("/outside", root.join("still/unsupported")).unwrap();
         mirrors.iter().for_each(|mirror| write(mirror, "still/theirs/file", b"theirs", 0o644, 1));
-        let (mut last, mut scanned) = (None::<CopyReport>, rescan(&context.blocks, &source, None).await);
+        let mut last = None::<CopyReport>;
+        let mut scanned = rescan(&context.blocks, &source, None).await;
         for _ in 0..12 {
             let paths: Vec<_> = (0..random.random_range(1..5)).flat_map(|_| change(&root, &mut random)).collect();
             let prefixes: Vec<_> = paths.into_iter().map(|path| path + ["", "/."][random.random_range(0..2)]).collect();
@@ -52,7 +56,8 @@ async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass()
             if random.random_bool(0.4) {
                 assert_eq!(run(&job, true).await, run(&full, true).await, "{prefixes:?}");
             }
-            let (found, expected) = (run(&job, false).await, run(&full, false).await);
+            let found = run(&job, false).await;
+            let expected = run(&full, false).await;
             // Which of several equal files is renamed and which is copied depends on timing.
             let facts = |it: &CopyReport| {
                 let Changes { unchanged, previous_files, .. } = it.changes;
@@ -72,7 +77,9 @@ async fn changed_paths_give_the_version_the_plan_and_the_report_of_a_full_pass()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_notified_pass_trusts_neither_another_folder_nor_an_earlier_dry_run() {
     let bench = Bench::new();
-    let (context, root, target) = (bench.context(), bench.path("source"), bench.path("mirror"));
+    let context = bench.context();
+    let root = bench.path("source");
+    let target = bench.path("mirror");
     let job = |last: Option<&CopyReport>| mirror(&local(&root), &local(&target), last);
     let notified = async |last: Option<&CopyReport>| {
         let mode = Mode::Mirror { previous: last.map(|last| last.root), rules: MirrorRules::default() };
@@ -140,10 +147,15 @@ fn counted<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) ->
 #[test]
 fn one_change_costs_the_same_among_five_times_as_many_files() {
     let bench = Bench::new();
-    let (root, target, context) = (bench.path("source"), local(&bench.path("mirror")), bench.context());
+    let root = bench.path("source");
+    let target = local(&bench.path("mirror"));
+    let context = bench.context();
     let step = |last: Option<&(Scan, CopyReport)>, changed: Option<&str>| {
-        let (source, context, prefixes) = (local(&root), context.clone(), Vec::from_iter(changed.map(str::to_owned)));
-        let (changes, last) = (changed.and(last).map(|it| (it.0.root, prefixes.clone())), last.map(|it| &it.1));
+        let source = local(&root);
+        let context = context.clone();
+        let prefixes = Vec::from_iter(changed.map(str::to_owned));
+        let changes = changed.and(last).map(|it| (it.0.root, prefixes.clone()));
+        let last = last.map(|it| &it.1);
         let keep = changed.and(last).map(|last| Keep { area: kept::area_of(&target), roots: vec![last.root] });
         let job = CopyJob { changed_prefixes: prefixes, keep, ..mirror(&source, &target, last) };
         counted(async move { (rescan(&context.blocks, &source, changes).await, copy(job, context).await.unwrap()) })

@@ -28,11 +28,14 @@ async fn sync(bench: &Bench, target: &Location, roots: &[Root]) -> CopyReport {
 // Promise: sync/set-aside
 #[tokio::test(flavor = "multi_thread")]
 async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
-    let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let disk = Bench::new();
     let places = [minio.location("m"), azurite.location("m"), local(&disk.path("m"))];
     for (target, other) in places.iter().zip(places.iter().cycle().skip(1)) {
         let bench = Bench::new();
-        let (source, blocks) = (bench.path("source"), bench.blocks());
+        let source = bench.path("source");
+        let blocks = bench.blocks();
         for (name, data) in [("same", "same"), ("touched", "touched"), ("edited", "1"), ("twin", "1"), ("empty", "")] {
             write(&source, name, data.as_bytes(), 0o644, 1);
         }
@@ -69,10 +72,13 @@ async fn only_differing_contents_are_set_aside_handed_over_and_collected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_reader_finds_a_file_that_was_emptied_or_shortened() {
-    let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let disk = Bench::new();
     for target in [minio.location("m"), azurite.location("m"), local(&disk.path("m"))] {
         let bench = Bench::new();
-        let (source, blocks) = (bench.path("source"), bench.blocks());
+        let source = bench.path("source");
+        let blocks = bench.blocks();
         let files = [("emptied", ""), ("shortened", "s")];
         files.iter().for_each(|(name, _)| write(&source, name, name.as_bytes(), 0o644, 1));
         let first = sync(&bench, &target, &[]).await.root;
@@ -90,7 +96,9 @@ async fn an_open_reader_finds_a_file_that_was_emptied_or_shortened() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_replaced_only_once_it_is_set_aside_and_a_lost_one_is_named() {
     let bench = Bench::new();
-    let (source, target, area) = (bench.path("source"), local(&bench.path("m")), bench.path("m-area"));
+    let source = bench.path("source");
+    let target = local(&bench.path("m"));
+    let area = bench.path("m-area");
     ["a", "b"].into_iter().for_each(|name| write(&source, name, name.repeat(3).as_bytes(), 0o644, 1));
     let first = sync(&bench, &target, &[]).await.root;
     ["a", "b"].into_iter().for_each(|name| write(&source, name, b"new", 0o644, 2));

@@ -39,8 +39,8 @@ fn path(text: &str) -> RelativePath {
 }
 
 async fn put(location: &Location, names: &[impl AsRef<str>], data: &'static str) {
-    let (backend, file) =
-        (location.open().unwrap(), File { size: data.len() as u64, mtime_ns: 5, mode: 0o600, digest: None });
+    let backend = location.open().unwrap();
+    let file = File { size: data.len() as u64, mtime_ns: 5, mode: 0o600, digest: None };
     let paths: Vec<_> = names.iter().map(|name| path(name.as_ref())).collect();
     for paths in paths.chunks(16) {
         try_join_all(
@@ -52,7 +52,8 @@ async fn put(location: &Location, names: &[impl AsRef<str>], data: &'static str)
 }
 
 async fn listed(location: &Location) -> Vec<String> {
-    let ((sender, mut receiver), mut found) = (mpsc::channel(1000), Vec::new());
+    let (sender, mut receiver) = mpsc::channel(1000);
+    let mut found = Vec::new();
     location.open().unwrap().list(Detail::Tags, sender).await.unwrap();
     receiver.recv_many(&mut found, 1000).await;
     let mut names: Vec<_> = found.iter().map(|found| found.path.to_string()).collect();
@@ -62,11 +63,14 @@ async fn listed(location: &Location) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_listing_is_split_and_has_every_object_once() {
-    let (gcs, oss, azurite) = (Gcs::start(), Oss::start(None), Azurite::start());
+    let gcs = Gcs::start();
+    let oss = Oss::start(None);
+    let azurite = Azurite::start();
     let mut names: Vec<_> = (0..240).map(|n| format!("día {}/{}/part-{n:04}", n / 120, n / 60)).collect();
     names.extend(["día 0.txt", "día 1/direct", "zebra"].map(String::from));
     names.sort();
-    let (gcs_front, oss_front) = (recording(gcs.port, str::to_owned), recording(oss.port, str::to_owned));
+    let gcs_front = recording(gcs.port, str::to_owned);
+    let oss_front = recording(oss.port, str::to_owned);
     // Azure's pages have 5,000 blobs, and a SAS does not sign the query.
     let azure_front = recording(azurite.port, |target| target.replace("maxresults=5000", "maxresults=20"));
     let mut azure = azurite.unsigned(azure_front.0, "tree");
@@ -86,8 +90,10 @@ async fn a_long_listing_is_split_and_has_every_object_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_listed_metadata_a_scan_asks_about_no_object_and_a_copy_keeps_all_metadata() {
-    let (minio, gcs) = (Minio::start(), Gcs::start());
-    let (s3_front, gcs_front) = (recording(minio.port, str::to_owned), recording(gcs.port, str::to_owned));
+    let minio = Minio::start();
+    let gcs = Gcs::start();
+    let s3_front = recording(minio.port, str::to_owned);
+    let gcs_front = recording(gcs.port, str::to_owned);
     for (mut source, (_, requests)) in
         [(minio.location_at(s3_front.0, "tree"), s3_front), (gcs.location_at(gcs_front.0, "tree"), gcs_front)]
     {
@@ -129,9 +135,11 @@ async fn rescan(bench: &Bench, source: &Location, changes: Option<(&Scan, &[&str
 // Promise: datasets/notified-keys
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     let (port, requests) = recording(minio.port, str::to_owned);
-    let (source, direct) = (minio.location_at(port, "tree"), minio.location("tree"));
+    let source = minio.location_at(port, "tree");
+    let direct = minio.location("tree");
     put(&direct, &["a/1", "a/10", "a/2", "deep/er/only", "top"], "old").await;
     let first = rescan(&bench, &source, None).await;
     let mut last = first.clone();
@@ -161,8 +169,10 @@ async fn a_scan_of_the_changed_keys_finds_what_a_full_one_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_few_changes_to_a_large_mirror_are_verified_without_listing_it_again() {
-    let (bench, gcs) = (Bench::new(), Gcs::start());
-    let (root, source) = (bench.path("source"), local(&bench.path("source")));
+    let bench = Bench::new();
+    let gcs = Gcs::start();
+    let root = bench.path("source");
+    let source = local(&bench.path("source"));
     for number in 0..1100 {
         write(&root, &format!("many/{number}"), b"", 0o644, 1);
     }

@@ -40,7 +40,8 @@ fn make_room(root: &Path, path: &str) {
 
 /// Returns the paths that a watch would report.
 pub fn change(root: &Path, random: &mut StdRng) -> Vec<String> {
-    let (path, other) = (random_path(random), random_path(random));
+    let path = random_path(random);
+    let other = random_path(random);
     let above = path.match_indices('/').map(|(at, _)| &path[..at]).filter(|above| !root.join(above).is_dir());
     let mut changed: Vec<_> = above.map(str::to_owned).chain([path.clone()]).collect();
     let kind = random.random_range(0..12);
@@ -66,7 +67,8 @@ pub fn change(root: &Path, random: &mut StdRng) -> Vec<String> {
 
 /// The digests of the files, once the calls of a killed pass have ended.
 async fn files(location: &Location) -> BTreeMap<RelativePath, Digest> {
-    let (backend, (sender, mut listed)) = (location.open_in_place().unwrap(), tokio::sync::mpsc::channel(10_000));
+    let backend = location.open_in_place().unwrap();
+    let (sender, mut listed) = tokio::sync::mpsc::channel(10_000);
     backend.target_state().await.unwrap();
     backend.list(Detail::Full, sender).await.unwrap();
     let mut files = BTreeMap::new();
@@ -81,18 +83,26 @@ async fn files(location: &Location) -> BTreeMap<RelativePath, Digest> {
 /// Returns how many passes were killed.
 async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
     eprintln!("FLUVIAL_SEED={seed}");
-    let (bench, mut random) = (Bench::new(), StdRng::seed_from_u64(seed));
-    let (root, source, target) = (bench.path("source"), local(&bench.path("source")), target(&bench));
+    let bench = Bench::new();
+    let mut random = StdRng::seed_from_u64(seed);
+    let root = bench.path("source");
+    let source = local(&bench.path("source"));
+    let target = target(&bench);
     write(&bench.path("other"), "theirs", b"theirs", 0o644, 1);
     copy(job("other", local(&bench.path("other")), target.clone()), bench.context()).await.unwrap();
     write(&root, "first", b"1", 0o644, 1);
-    let (context, theirs) = (bench.context(), files(&target).await);
+    let context = bench.context();
+    let theirs = files(&target).await;
     let mut states: BTreeSet<_> = theirs.iter().map(|(path, digest)| (path.clone(), digest.to_string())).collect();
-    let (mut last, mut took, mut kills) = (None::<CopyReport>, Duration::from_millis(30), 0);
-    let (mut versions, mut changed) = (Vec::new(), Vec::new());
+    let mut last = None::<CopyReport>;
+    let mut took = Duration::from_millis(30);
+    let mut kills = 0;
+    let mut versions = Vec::new();
+    let mut changed = Vec::new();
     for round in (0..15).rev() {
         (0..random.random_range(0..10)).for_each(|_| changed.extend(change(&root, &mut random)));
-        let (wanted, before) = (files(&source).await, files(&target).await);
+        let wanted = files(&source).await;
+        let before = files(&target).await;
         states.extend(wanted.iter().map(|(path, digest)| (path.clone(), digest.to_string())));
         let roots = versions.iter().map(|(root, _)| *root).collect();
         let keep = (!versions.is_empty()).then(|| Keep { area: kept::area_of(&target), roots });
@@ -104,7 +114,8 @@ async fn run(seed: u64, target: impl Fn(&Bench) -> Location) -> usize {
             changed_prefixes,
             ..mirror(&source, &target, last.as_ref())
         };
-        let (fate, moment) = (if round == 0 { 9 } else { random.random_range(0..10) }, random.random_range(0.1..1.0));
+        let fate = if round == 0 { 9 } else { random.random_range(0..10) };
+        let moment = random.random_range(0.1..1.0);
         let started = Instant::now();
         if fate == 0 {
             fs::rename(&root, bench.path("away")).unwrap();
@@ -180,7 +191,8 @@ async fn a_directory_follows_any_changes_through_kills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_follows_any_changes_through_kills() {
-    let (minio, mut kills) = (Minio::start(), 0);
+    let minio = Minio::start();
+    let mut kills = 0;
     for seed in seeds(2, 3) {
         kills += run(seed, |_| minio.location(&seed.to_string())).await;
     }

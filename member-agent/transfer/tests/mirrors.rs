@@ -58,8 +58,11 @@ fn counts(report: &CopyReport) -> [u64; 5] {
 // Promise: sync/renames
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
-    let (minio, azurite, disk) = (Minio::start(), Azurite::start(), Bench::new());
-    let (gcs, oss) = (Gcs::start(), Oss::start(None));
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let disk = Bench::new();
+    let gcs = Gcs::start();
+    let oss = Oss::start(None);
     let buckets = [
         minio.location("mirror"),
         azurite.location("mirror"),
@@ -67,8 +70,10 @@ async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
         oss.location_at(oss.port, "mirror"),
     ];
     for target in buckets.into_iter().chain([local(&disk.path("mirror"))]) {
-        let (bench, none) = (Bench::new(), Attributes::default());
-        let (root, source) = (bench.path("source"), local(&bench.path("source")));
+        let bench = Bench::new();
+        let none = Attributes::default();
+        let root = bench.path("source");
+        let source = local(&bench.path("source"));
         for name in ["edited", "gone", "taken", "old/small", "single"] {
             write(&root, name, name.as_bytes(), 0o644, 1);
         }
@@ -116,11 +121,15 @@ async fn a_pass_writes_the_changes_as_planned_and_keeps_other_peoples_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_that_a_killed_pass_left_get_the_mode_and_time_of_the_source() {
-    let (minio, azurite, gcs, oss) = (Minio::start(), Azurite::start(), Gcs::start(), Oss::start(None));
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let gcs = Gcs::start();
+    let oss = Oss::start(None);
     let mock_stores = [gcs.location_at(gcs.port, "mirror"), oss.location_at(oss.port, "mirror")];
     for target in [minio.location("mirror"), azurite.location("mirror")].into_iter().chain(mock_stores) {
         let bench = Bench::new();
-        let (root, source) = (bench.path("source"), local(&bench.path("source")));
+        let root = bench.path("source");
+        let source = local(&bench.path("source"));
         write(&root, "recorded", b"recorded", 0o750, 1);
         sync(&bench, &source, &target).await;
 
@@ -138,7 +147,8 @@ async fn objects_that_a_killed_pass_left_get_the_mode_and_time_of_the_source() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_equal_object_of_another_tool_is_not_written_again() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     write(&bench.path("source"), "same", b"same", 0o750, 1);
     minio.put("mirror/same", b"same").await;
     let proxy = Proxy::start(minio.port, |_| Act::Pass);
@@ -151,7 +161,8 @@ async fn an_equal_object_of_another_tool_is_not_written_again() {
 // Promise: sync/cost
 #[tokio::test(flavor = "multi_thread")]
 async fn one_change_among_thousands_costs_one_write_and_a_few_requests() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     (0..3000).for_each(|n| write(&bench.path("tree"), &format!("{}/{n}", n % 30), &bytes(n, 20), 0o644, 5));
     copy(job("fill", local(&bench.path("tree")), minio.location("source")), bench.context()).await.unwrap();
     let [scanned, read, written] = [(); 3].map(|()| Proxy::start(minio.port, |_| Act::Pass));
@@ -213,7 +224,9 @@ async fn a_rewritten_object_is_found_by_its_etag_alone() {
 // Promise: protection/attributes
 #[tokio::test(flavor = "multi_thread")]
 async fn attributes_follow_an_object_through_copies_renames_and_edits() {
-    let (minio, azurite, bench) = (Minio::start(), Azurite::start(), Bench::new());
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let bench = Bench::new();
     let pairs = |key: &str| [(key.to_owned(), "value".to_owned())].into();
     let mut attributes = Attributes {
         content_type: Some("application/json".into()),
@@ -246,7 +259,9 @@ async fn attributes_follow_an_object_through_copies_renames_and_edits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_stop_a_pass_before_it_changes_anything() {
     let bench = Bench::new();
-    let (root, source, target) = (bench.path("source"), local(&bench.path("source")), local(&bench.path("mirror")));
+    let root = bench.path("source");
+    let source = local(&bench.path("source"));
+    let target = local(&bench.path("mirror"));
     (0..10).for_each(|n| write(&root, &format!("old/{n}"), &bytes(n, 9), 0o644, 1));
     sync(&bench, &source, &target).await;
     let limited = async |max_delete, max_bytes| {
@@ -278,7 +293,9 @@ async fn limits_stop_a_pass_before_it_changes_anything() {
 // Promise: migrations/report
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_files_are_reported_and_the_next_run_copies_only_them() {
-    let (minio, azurite, bench) = (Minio::start(), Azurite::start(), Bench::new());
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let bench = Bench::new();
     let is_broken = Arc::new(AtomicBool::new(true));
     let broken = is_broken.clone();
     let proxy = Proxy::start(minio.port, move |asked| {
@@ -327,7 +344,9 @@ async fn other_peoples_entries_in_the_way_are_neither_removed_nor_followed() {
 // Promise: sync/verify
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
-    let (minio, bench, none) = (Minio::start(), Bench::new(), Attributes::default());
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let none = Attributes::default();
     make_tree(&bench.path("source"));
     let source = local(&bench.path("source"));
     for home in [local(&bench.path("home")), minio.location("home")] {
@@ -362,7 +381,8 @@ async fn a_check_names_damage_and_repairs_only_with_the_right_contents() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_around_protected_paths_leaves_them_alone_and_reports_them() {
     let bench = Bench::new();
-    let (source, home) = (bench.path("source"), bench.path("home"));
+    let source = bench.path("source");
+    let home = bench.path("home");
     for name in ["notes", "keys/key", "keys/new", "absent/config", "token", "config/other"] {
         write(&source, name, b"theirs", 0o644, 1);
     }
@@ -394,7 +414,8 @@ fn with_rules(rules: MirrorRules, job: CopyJob) -> CopyJob {
 // Promise: sync/failed-files
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_files() {
-    let (minio, none) = (Minio::start(), Attributes::default());
+    let minio = Minio::start();
+    let none = Attributes::default();
     let is_broken = Arc::new(AtomicBool::new(false));
     let broken = is_broken.clone();
     let proxy = Proxy::start(minio.port, move |asked| {
@@ -404,8 +425,10 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
     // The new file is beside the old ones, in the place of their directory, or below the name of one.
     let cases = [("merged", ["a", "b"]), ("merged", ["merged/a", "merged/b"]), ("a/merged", ["a", "b"])];
     for (number, (new, old)) in cases.into_iter().enumerate() {
-        let (bench, name) = (Bench::new(), format!("source-{number}"));
-        let (direct, source) = (minio.location(&name), minio.location_at(proxy.port, &name));
+        let bench = Bench::new();
+        let name = format!("source-{number}");
+        let direct = minio.location(&name);
+        let source = minio.location_at(proxy.port, &name);
         let targets = [local(&bench.path("mirror")), minio.location(&format!("mirror-{number}"))];
         for name in old.into_iter().chain(["before"]) {
             put(&direct, name, name.as_bytes(), &none).await;
@@ -437,11 +460,14 @@ async fn a_pass_with_a_failed_file_removes_nothing_but_the_old_names_of_renamed_
 // Promise: sync/takeover
 #[tokio::test(flavor = "multi_thread")]
 async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_a_rule_keeps_them() {
-    let (minio, disk, none) = (Minio::start(), Bench::new(), Attributes::default());
+    let minio = Minio::start();
+    let disk = Bench::new();
+    let none = Attributes::default();
     let keeping = MirrorRules { keep_foreign: true, ..MirrorRules::default() };
     for target in [minio.location("mirror"), local(&disk.path("mirror"))] {
         let bench = Bench::new();
-        let (root, source) = (bench.path("source"), local(&bench.path("source")));
+        let root = bench.path("source");
+        let source = local(&bench.path("source"));
         let run = async |job| copy(job, bench.context()).await.unwrap();
         for name in ["equal", "longer", "new", "same-size"] {
             write(&root, name, b"ours", 0o644, 5);
@@ -482,8 +508,10 @@ async fn other_peoples_files_are_named_when_they_are_replaced_or_taken_over_and_
 // Promise: sync/delete-before
 #[tokio::test(flavor = "multi_thread")]
 async fn removals_can_come_first_and_renames_still_cost_nothing() {
-    let (minio, bench) = (Minio::start(), Bench::new());
-    let (root, source) = (bench.path("source"), local(&bench.path("source")));
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let root = bench.path("source");
+    let source = local(&bench.path("source"));
     let proxy = Proxy::start(minio.port, |_| Act::Pass);
     let target = minio.location_at(proxy.port, "mirror");
     write(&root, "dumps/old", b"old dump", 0o644, 1);

@@ -41,14 +41,17 @@ fn labelled(with_tags: bool) -> Attributes {
 async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let proxy = Proxy::start(port, |_| Act::Pass);
     let backend = at(proxy.port, "x").open_in_place().unwrap();
-    let (given, kept, small) = (labelled(true), labelled(has_tags), path("small +%"));
+    let given = labelled(true);
+    let kept = labelled(has_tags);
+    let small = path("small +%");
     assert!(backend.keeps_attributes());
     let tag = backend.put(&small, &file(3), &given, "abc".into()).await.unwrap().tag;
     assert_eq!(backend.dropped_attributes(&given).is_none(), has_tags);
     let read = (Entry::File(file(3)), kept.clone(), Bytes::from("abc"));
     assert_eq!(backend.read_listed(&small, &tag, 3).await.unwrap(), read);
 
-    let (large, part) = (path("large"), backend.part_limits().smallest);
+    let large = path("large");
+    let part = backend.part_limits().smallest;
     let upload = backend.begin(&large, &file(part + 1), &given).await.unwrap();
     let first = backend.put_part(&large, &upload, 0, 0, bytes(1, part as usize).into()).await.unwrap();
     let last = backend.put_part(&large, &upload, 1, part, "z".into()).await.unwrap();
@@ -67,7 +70,8 @@ async fn holds(port: u16, at: impl Fn(u16, &str) -> Location, has_tags: bool) {
     let beside = at(proxy.port, "y").open_target().unwrap();
     let copied = beside.copy_server_side(&small, &file(3), &*backend, &small, &tag).await.unwrap().unwrap();
     assert_eq!(beside.read_listed(&small, &copied.tag, 3).await.unwrap(), read);
-    let (to, other) = (path("d/moved"), File { mode: 0o600, mtime_ns: 7, ..file(3) });
+    let to = path("d/moved");
+    let other = File { mode: 0o600, mtime_ns: 7, ..file(3) };
     for (from, tag, attributes, data) in
         [(&small, &tag, Attributes::default(), "abc"), (&path("plain"), &plain, kept, "xyz")]
     {
@@ -174,7 +178,8 @@ async fn s3_meets_the_contract() {
 #[tokio::test(flavor = "multi_thread")]
 async fn azure_meets_the_contract() {
     let azurite = Azurite::start();
-    let (mut location, token) = (azurite.unsigned(azurite.port, "tiers"), account_token(ACCOUNT, KEY));
+    let mut location = azurite.unsigned(azurite.port, "tiers");
+    let token = account_token(ACCOUNT, KEY);
     location.secrets.insert("sas_token".into(), token.as_str().into());
     let backend = location.open().unwrap();
     let tag = backend.put(&path("hot"), &file(1), &Attributes::default(), "1".into()).await.unwrap().tag;

@@ -83,7 +83,8 @@ async fn a_narrow_policy_or_another_region_is_no_obstacle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn options_are_sent_or_rejected_with_a_hint() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     write(&bench.path("source"), "file", b"1", 0o644, 1);
     let proxy = Proxy::start(minio.port, |asked| {
         let complete = asked.has("x-amz-request-payer") && (asked.method != "PUT" || asked.has("x-amz-storage-class"));
@@ -123,7 +124,8 @@ async fn options_are_sent_or_rejected_with_a_hint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listing_takes_any_order_and_namespace_and_skips_odd_or_vanished_keys() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     for name in ["a/b", "out/x", "z"] {
         write(&bench.path("source"), name, b"1", 0o644, 1);
     }
@@ -208,7 +210,8 @@ fn after_an_empty_page(keys: &'static [&'static str]) -> impl Fn(&ProxiedRequest
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_page_with_a_token_is_not_an_empty_prefix() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     minio.put("x/file", b"1").await;
     let proxy = Proxy::start(minio.port, after_an_empty_page(&["x/file"]));
     let location = minio.location_at(proxy.port, "x");

@@ -140,11 +140,12 @@ async fn a_cancelled_copy_does_not_wait_for_its_source_and_is_discarded_without_
         let ctx = bench.context();
         let mut progress = ctx.progress.subscribe();
         // The source stops answering midway, so nothing but the cancellation can end the copy.
-        let (is_midway, seen) = (|progress: &Progress| progress.bytes_done > 6 << 20, progress.clone());
+        let is_midway = |progress: &Progress| progress.bytes_done > 6 << 20;
+        let seen = progress.clone();
         let hangs = Box::new(move || is_midway(&seen.borrow()));
         let backend = Arc::new(Hooked { hangs, ..Hooked::new(source.open().unwrap(), |_| true) });
-        let (first, sources) =
-            (job("1", source.clone(), target.clone()), vec![OpenMount { path: RelativePath::root(), backend }]);
+        let first = job("1", source.clone(), target.clone());
+        let sources = vec![OpenMount { path: RelativePath::root(), backend }];
         let mut run = tokio::spawn(copy_between(first.clone(), ctx.clone(), sources, first.open_target().unwrap()));
         tokio::select! {
             reached = progress.wait_for(is_midway) => drop(reached.unwrap()),

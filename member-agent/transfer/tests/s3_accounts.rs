@@ -35,10 +35,12 @@ fn by_profile(bench: &Bench, endpoint: &str, more: &str) -> Location {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_role_is_signed_in_the_header_and_assumed_again_when_it_ends_in_mid_copy() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     make_tree(&bench.path("source"));
     let uses = Arc::new(Mutex::new(HashMap::<String, u32>::new()));
-    let (counted, first) = (uses.clone(), std::sync::OnceLock::new());
+    let counted = uses.clone();
+    let first = std::sync::OnceLock::new();
     let proxy = Proxy::start(minio.port, move |asked| {
         assert!(asked.has("authorization") && !asked.target.contains("X-Amz-"));
         let Some(token) = asked.value("x-amz-security-token") else { return Act::Pass };
@@ -58,7 +60,8 @@ async fn a_role_is_signed_in_the_header_and_assumed_again_when_it_ends_in_mid_co
 async fn a_private_ca_is_trusted_for_its_location_and_objects_need_their_customer_key() {
     let bench = Bench::new();
     let (certificate, _) = self_signed(bench.directory.path());
-    let (minio, file) = (Minio::start_with(Some(bench.directory.path())), bench.path("public.crt"));
+    let minio = Minio::start_with(Some(bench.directory.path()));
+    let file = bench.path("public.crt");
     let endpoint = format!("https://127.0.0.1:{}", minio.port);
     let untrusted = |prefix| with(minio.location(prefix), "endpoint", &endpoint);
     let trusted = |prefix| with(untrusted(prefix), "ca_file", file.to_str().unwrap());
@@ -116,7 +119,8 @@ async fn a_copy_in_parts_keeps_contents_and_attributes() {
         if is_whole { error(400, "EntityTooLarge") } else { Act::Pass }
     });
     let [from, to] = ["from", "to"].map(|prefix| minio.location_at(proxy.port, prefix).open().unwrap());
-    let (path, data) = (RelativePath::parse("a +b").unwrap(), bytes(1, 11 << 20));
+    let path = RelativePath::parse("a +b").unwrap();
+    let data = bytes(1, 11 << 20);
     let file = File { size: data.len() as u64, mtime_ns: 1, mode: 0o600, digest: None };
     let mut attributes = Attributes::default();
     attributes.metadata.insert("note".to_owned(), "two  spaces".to_owned());
@@ -133,7 +137,8 @@ async fn a_copy_in_parts_keeps_contents_and_attributes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_over_5_gib_is_copied_in_ranges_and_a_refused_copy_is_aborted() {
     const SIZE: u64 = (5 << 30) + 1;
-    let (minio, path) = (Minio::start(), RelativePath::parse("huge").unwrap());
+    let minio = Minio::start();
+    let path = RelativePath::parse("huge").unwrap();
     let small = File { size: 1, mtime_ns: 1, mode: 0o644, digest: None };
     for prefix in ["from", "to"] {
         minio.location(prefix).open().unwrap().put(&path, &small, &Attributes::default(), "1".into()).await.unwrap();
@@ -159,7 +164,8 @@ async fn an_object_over_5_gib_is_copied_in_ranges_and_a_refused_copy_is_aborted(
     });
     let [from, to, denied] =
         ["from", "to", "denied"].map(|prefix| minio.location_at(proxy.port, prefix).open().unwrap());
-    let (file, tag) = (File { size: SIZE, ..small }, from.stat(&path).await.unwrap().tag);
+    let file = File { size: SIZE, ..small };
+    let tag = from.stat(&path).await.unwrap().tag;
     assert!(denied.copy_server_side(&path, &file, &*from, &path, &tag).await.unwrap().is_none());
     assert_eq!(proxy.count("DELETE"), 1);
     assert!(to.copy_server_side(&path, &file, &*from, &path, &tag).await.unwrap().is_some());

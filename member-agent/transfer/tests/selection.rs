@@ -30,7 +30,8 @@ fn set_mode(path: &Path, mode: u32) {
 
 pub fn filtered(location: &Location, include: &str, exclude: &str) -> Location {
     let mut location = location.clone();
-    (location.selection.filter.include, location.selection.filter.exclude) = (words(include), words(exclude));
+    location.selection.filter.include = words(include);
+    location.selection.filter.exclude = words(exclude);
     location
 }
 
@@ -47,7 +48,9 @@ struct Seen {
 }
 
 async fn list(source: &Location) -> Result<Seen, TransferError> {
-    let (backend, (sender, mut receiver), mut seen) = (open(source), mpsc::channel(1000), Seen::default());
+    let backend = open(source);
+    let (sender, mut receiver) = mpsc::channel(1000);
+    let mut seen = Seen::default();
     backend.list(backend.source_detail(), sender).await?;
     while let Some(found) = receiver.recv().await {
         match found.entry {
@@ -71,7 +74,9 @@ fn all(reason: FileReason, paths: &str) -> Vec<(String, FileReason)> {
 // Promise: datasets/patterns
 #[tokio::test(flavor = "multi_thread")]
 async fn patterns_select_the_same_files_on_every_backend() {
-    let (bench, minio, azurite) = (Bench::new(), Minio::start(), Azurite::start());
+    let bench = Bench::new();
+    let minio = Minio::start();
+    let azurite = Azurite::start();
     let root = bench.path("source");
     make(&root, "a.pq b.tmp keep.tmp logs/keep.tmp train/c.pq train/d.tmp train/logs x/train/e");
     let web = Location::new(serve(&root, ServerCapabilities { etags: true, ranges: true }));
@@ -134,7 +139,8 @@ async fn followed_links_end_at_loops_and_at_their_boundary() {
     let seen = list(&source).await.unwrap();
     assert_eq!(seen.files, words("again/f dir/f model own"));
     assert_eq!(seen.skipped, all(FileReason::Unsupported, "again/back dangling dir/back self up"));
-    let (backend, path) = (open(&source), |text| RelativePath::parse(text).unwrap());
+    let backend = open(&source);
+    let path = |text| RelativePath::parse(text).unwrap();
     assert_eq!(backend.fetch(&path("dir/f"), 99).await.unwrap().1, "repo/shared/f");
     let single = Location { uri: format!("{}/model", source.uri), ..source.clone() };
     assert_eq!(list(&single).await.unwrap().files, ["model"]);
@@ -160,7 +166,8 @@ fn unreadable_entries_are_named_exactly_unless_they_are_excluded() {
     // Root may read everything, so the walk's threads give that up. For other users this does nothing.
     let as_nobody = || _ = setfsuid(Uid::from_raw(65_534));
     let runtime = tokio::runtime::Builder::new_current_thread().on_thread_start(as_nobody).build().unwrap();
-    let (mut source, bad) = (local(&bench.path("s")), "closed names-only sé\"cret");
+    let mut source = local(&bench.path("s"));
+    let bad = "closed names-only sé\"cret";
 
     let seen = runtime.block_on(list(&source)).unwrap();
     assert_eq!((seen.files, seen.directories), (words("open sé\"cret"), words("closed:0 names-only:444")));

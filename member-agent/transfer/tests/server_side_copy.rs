@@ -34,7 +34,8 @@ async fn copied(
         *count.lock().unwrap() += usize::from(asked.has("x-amz-copy-source"));
         rule(asked)
     });
-    let (from, to) = (minio.location_at(proxy.port, "home"), minio.location_at(proxy.port, "other"));
+    let from = minio.location_at(proxy.port, "home");
+    let to = minio.location_at(proxy.port, "other");
     let inside = CopyJob { source_root: rooted.then_some(home.root), verify, ..job("2", from, to) };
     let report = copy(inside, bench.context()).await.unwrap();
     assert_eq!((report.root, report.totals), (home.root, home.totals));
@@ -107,7 +108,8 @@ async fn upload(bench: &Bench, minio: &Minio) {
 // Promise: sync/server-side
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     make_tree(&bench.path("source"));
     write(&bench.path("source"), "in parts", &bytes(1, 17 << 20), 0o600, 1);
     upload(&bench, &minio).await;
@@ -123,7 +125,8 @@ async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
                 _ => Some(line.to_owned()),
             }))
         });
-        let (from, to) = (minio.location_at(proxy.port, "source"), minio.location_at(proxy.port, prefix));
+        let from = minio.location_at(proxy.port, "source");
+        let to = minio.location_at(proxy.port, prefix);
         let report =
             copy(CopyJob { id: prefix.into(), ..server_side(&from, &to, None) }, bench.context()).await.unwrap();
         let inside = if hides_checksums { 0 } else { report.totals.bytes };
@@ -143,8 +146,11 @@ async fn a_mirror_downloads_only_what_the_store_cannot_prove() {
 // Promise: sync/missing-digests
 #[tokio::test(flavor = "multi_thread")]
 async fn renames_are_no_losses_and_a_rewrite_of_the_same_size_and_time_gets_a_digest() {
-    let (minio, bench) = (Minio::start(), Bench::new());
-    let (folder, from, to) = (bench.path("source"), minio.location("source"), minio.location("mirror"));
+    let minio = Minio::start();
+    let bench = Bench::new();
+    let folder = bench.path("source");
+    let from = minio.location("source");
+    let to = minio.location("mirror");
     ["a", "b", "c"].into_iter().for_each(|name| write(&folder, name, name.as_bytes(), 0o644, 1));
     upload(&bench, &minio).await;
     let first = copy(server_side(&from, &to, None), bench.context()).await.unwrap();

@@ -38,7 +38,8 @@ async fn only_a_server_with_the_given_host_key_sees_a_login() {
     let server = start();
     let trusting =
         |host_key: String| Location { options: [("host_key".into(), host_key)].into(), ..server.location("") };
-    let (key, remedy) = (server.text("host-ed25519.pub"), format!("host_key={}", server.fingerprint("host-ed25519")));
+    let key = server.text("host-ed25519.pub");
+    let remedy = format!("host_key={}", server.fingerprint("host-ed25519"));
     let unknown = refusal(&Location { options: [].into(), ..server.location("") }).await;
     assert!(unknown.contains(key.split(' ').nth(1).unwrap()) && unknown.ends_with(&remedy), "{unknown}");
     for wrong in [server.text("id.pub"), server.fingerprint("id")] {
@@ -99,7 +100,8 @@ async fn keys_and_passwords_log_in_and_a_wrong_one_is_tried_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tree_goes_there_and_back_while_connections_break() {
-    let (server, bench) = (start(), Bench::new());
+    let server = start();
+    let bench = Bench::new();
     make_tree(&bench.path("source"));
     let home = server.location("homes/1");
     server.line.cut_after.store(1 << 20, SeqCst);
@@ -124,7 +126,9 @@ async fn a_tree_goes_there_and_back_while_connections_break() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_is_resumed_by_another_process_and_appears_only_whole() {
-    let (server, name, none) = (start(), path("a"), Attributes::default());
+    let server = start();
+    let name = path("a");
+    let none = Attributes::default();
     let first = server.location("").open_in_place().unwrap();
     first.put(&name, &file(3), &Attributes::default(), "old".into()).await.unwrap();
     let upload = first.begin(&name, &file(4), &none).await.unwrap();
@@ -146,8 +150,10 @@ async fn an_upload_is_resumed_by_another_process_and_appears_only_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whole_seconds_at_a_mirror_neither_repeat_a_copy_nor_hide_a_change() {
-    let (server, bench) = (start(), Bench::new());
-    let (folder, target) = (bench.path("source"), server.location("mirror"));
+    let server = start();
+    let bench = Bench::new();
+    let folder = bench.path("source");
+    let target = server.location("mirror");
     for name in ["a", "b", "closed/c", "gone/d"] {
         write(&folder, name, name.as_bytes(), 0o444 | if name == "a" { 0o200 } else { 0 }, TIME);
     }
@@ -170,7 +176,9 @@ async fn whole_seconds_at_a_mirror_neither_repeat_a_copy_nor_hide_a_change() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_rewritten_right_after_a_pass_is_copied_again() {
-    let (server, bench, mut previous) = (start(), Bench::new(), None);
+    let server = start();
+    let bench = Bench::new();
+    let mut previous = None;
     for contents in ["1", "2", "3"] {
         fs::write(server.home().join("a"), contents).unwrap();
         let job = mirror(&server.location(""), &local(&bench.path("mirror")), previous.as_ref());
@@ -181,8 +189,10 @@ async fn a_source_that_is_rewritten_right_after_a_pass_is_copied_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn listings_are_complete_and_name_what_they_cannot_take() {
-    let (server, bench) = (start(), Bench::new());
-    let (home, blocks) = (server.home(), bench.blocks());
+    let server = start();
+    let bench = Bench::new();
+    let home = server.home();
+    let blocks = bench.blocks();
     for number in 0..1500 {
         write(&home, &format!("{}/{number}", if number < 300 { number } else { 0 }), b"1", 0o644, TIME);
     }
@@ -227,7 +237,9 @@ async fn a_read_only_server_denies_writes() {
 async fn a_server_that_reopens_no_file_gets_the_parts_in_order() {
     // Cut the connection during the first part, and then during a later part.
     for cut_after in [32 << 10, 3 << 19] {
-        let (server, bench, data) = (Sshd::start(&bed("sshd"), "-u 277"), Bench::new(), bytes(1, (3 << 20) + 1));
+        let server = Sshd::start(&bed("sshd"), "-u 277");
+        let bench = Bench::new();
+        let data = bytes(1, (3 << 20) + 1);
         write(&bench.path("source"), "large", &data, 0o644, TIME);
         server.line.cut_after.store(cut_after, SeqCst);
         server.line.cuts.store(1, SeqCst);

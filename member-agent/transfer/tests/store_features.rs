@@ -38,10 +38,13 @@ fn source(bench: &Bench) -> Location {
 /// final slash) and AzCopy's issue 2344 (a directory with entries).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hierarchical_azure_account_is_written_and_emptied_by_its_abfs_uri() {
-    let (azurite, bench, names) = (Azurite::start(), Bench::new(), Arc::new(Mutex::new(BTreeSet::<String>::new())));
+    let azurite = Azurite::start();
+    let bench = Bench::new();
+    let names = Arc::new(Mutex::new(BTreeSet::<String>::new()));
     let known = names.clone();
     let proxy = Proxy::start(azurite.port, move |asked| {
-        let (name, mut known) = (asked.target.split('?').next().unwrap(), known.lock().unwrap());
+        let name = asked.target.split('?').next().unwrap();
+        let mut known = known.lock().unwrap();
         let has_entries = known.iter().any(|other| other.starts_with(&format!("{name}/")));
         match asked.method.as_str() {
             _ if name.ends_with('/') => return error(400, "InvalidUri"),
@@ -73,7 +76,8 @@ async fn a_hierarchical_azure_account_is_written_and_emptied_by_its_abfs_uri() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_of_a_hierarchical_gcs_bucket_go_with_their_tree() {
-    let (gcs, bench) = (Gcs::start(), Bench::new());
+    let gcs = Gcs::start();
+    let bench = Bench::new();
     lock(&gcs.contents).folders = Some(BTreeSet::new());
     let target = gcs.location_at(gcs.port, "team/x");
     copy(job("1", source(&bench), target.clone()), bench.context()).await.unwrap();
@@ -83,7 +87,9 @@ async fn folders_of_a_hierarchical_gcs_bucket_go_with_their_tree() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_customers_key_goes_with_every_request_for_contents() {
-    let (gcs, azurite, bench) = (Gcs::start(), Azurite::start_with(&["--loose"]), Bench::new());
+    let gcs = Gcs::start();
+    let azurite = Azurite::start_with(&["--loose"]);
+    let bench = Bench::new();
     // In loose mode, Azurite ignores the headers of "Provide an encryption key on a request to Blob storage".
     let proxy = Proxy::start(azurite.port, |asked| {
         let has_key = asked.value("x-ms-encryption-key").as_deref() == Some(KEY)
@@ -91,7 +97,8 @@ async fn a_customers_key_goes_with_every_request_for_contents() {
         let is_listing = asked.target.contains("comp=list");
         if has_key || is_listing { Act::Pass } else { error(409, "BlobUsesCustomerSpecifiedEncryption") }
     });
-    let (mut from, mut source_root) = (source(&bench), None);
+    let mut from = source(&bench);
+    let mut source_root = None;
     let in_gcs = ["x", "y"].map(|prefix| gcs.location_at(gcs.port, prefix));
     for plain in in_gcs.into_iter().chain(["x", "y"].map(|prefix| azurite.location_at(proxy.port, prefix))) {
         let job = CopyJob { source_root, ..job(&plain.uri, from, with_key(plain.clone())) };
@@ -145,7 +152,8 @@ async fn oss_copies_a_huge_object_in_parts() {
         let edit = move |line: &str| sized(line).or(Some(line.to_owned()));
         if asked.method == "HEAD" { Act::EditAnswer(Box::new(edit)) } else { Act::Pass }
     });
-    let (backend, tag) = (Oss::start(None).location_at(proxy.port, "x").open().unwrap(), Tag(format!("e-{SIZE}")));
+    let backend = Oss::start(None).location_at(proxy.port, "x").open().unwrap();
+    let tag = Tag(format!("e-{SIZE}"));
     let copied = backend.rename(&path("a"), &tag, &path("b"), &file(SIZE), &Attributes::default()).await;
     assert!(copied.unwrap().unwrap().checked);
     let covered =
@@ -155,7 +163,8 @@ async fn oss_copies_a_huge_object_in_parts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storage_check_passes_on_gcs_and_oss_and_leaves_nothing() {
-    let (gcs, oss) = (Gcs::start(), Oss::start(Some("cn-hangzhou")));
+    let gcs = Gcs::start();
+    let oss = Oss::start(Some("cn-hangzhou"));
     let stores =
         [(gcs.location_at(gcs.port, "team"), &gcs.contents), (oss.location_at(oss.port, "team"), &oss.contents)];
     for (location, contents) in stores {

@@ -52,7 +52,8 @@ impl Lake {
     }
 
     async fn new(changes: &str, is_incremental: bool) -> Arc<Self> {
-        let (steps, last) = (Mutex::default(), Mutex::default());
+        let steps = Mutex::default();
+        let last = Mutex::default();
         let lake =
             Arc::new(Self { bench: Bench::new(), writes: 1.into(), steps, listings: 0.into(), is_incremental, last });
         lake.change(changes);
@@ -90,7 +91,8 @@ impl Lake {
     ) -> Outcome<CopyReport> {
         self.steps.lock().unwrap().clear();
         self.listings.store(0, Ordering::SeqCst);
-        let (lake, ask) = (self.clone(), hook.clone());
+        let lake = self.clone();
+        let ask = hook.clone();
         let at_source = move |call: &str| match call {
             "list" => ask(&lake, &format!("list {}", lake.listings.fetch_add(1, Ordering::SeqCst) + 1)),
             call => ask(&lake, call),
@@ -280,7 +282,8 @@ async fn a_renamed_file_keeps_its_old_name_until_the_commit_arrives() {
 // Promise: tables/live-tables
 #[tokio::test(flavor = "multi_thread")]
 async fn a_notification_of_a_commit_brings_its_whole_table() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     let job = |previous| CopyJob {
         keeps_listings: true,
         ..mirror(&minio.location("lake"), &local(&bench.path("mirror")), previous)
@@ -372,7 +375,8 @@ async fn a_foreign_commit_stops_its_table_and_goes_before_any_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_has_the_data_of_each_commit_that_it_has() {
     let lake = Lake::synced("+t/a +t/_delta_log/1.json").await;
-    let (changed, listings) = (lake.clone(), AtomicUsize::new(0));
+    let changed = lake.clone();
+    let listings = AtomicUsize::new(0);
     let hook = move |call: &str| {
         if call == "list" {
             // Each listing has missed the data of its newest commit.
@@ -382,7 +386,8 @@ async fn a_scan_has_the_data_of_each_commit_that_it_has() {
         true
     };
     let backend = Arc::new(hooked(local(&lake.bench.path("source")).open().unwrap(), Arc::new(hook)));
-    let (mounts, blocks) = ([OpenMount { path: RelativePath::root(), backend }], lake.bench.blocks());
+    let mounts = [OpenMount { path: RelativePath::root(), backend }];
+    let blocks = lake.bench.blocks();
     let scanned = fluvial_transfer::scan::scan(&mounts, &blocks, Default::default(), Default::default()).await.unwrap();
     let entries = fluvial_base::manifest::walk(scanned.root, blocks.getter()).map(Result::unwrap);
     let files: Vec<_> = entries.filter(|(_, entry)| !entry.is_directory()).map(|(path, _)| path.to_string()).collect();

@@ -89,7 +89,8 @@ async fn holds(store: Store) {
 }
 
 async fn parts_go_up_together_and_are_copied_by_the_store(store: &Store, bench: &Bench) {
-    let (all_three, parts) = (Barrier::new(3), AtomicUsize::new(0));
+    let all_three = Barrier::new(3);
+    let parts = AtomicUsize::new(0);
     let first = store.write_only("together", move |asked| {
         if asked.is_part() && parts.fetch_add(1, SeqCst) < 3 {
             all_three.wait();
@@ -104,7 +105,8 @@ async fn parts_go_up_together_and_are_copied_by_the_store(store: &Store, bench: 
 
 async fn an_outage_costs_no_second_read(store: &Store, bench: &Bench) {
     let context = bench.context();
-    let (progress, is_over) = (context.progress.subscribe(), AtomicBool::new(false));
+    let progress = context.progress.subscribe();
+    let is_over = AtomicBool::new(false);
     // The outage lasts until a request has run out of attempts and the progress says so.
     let target = store.write_only("outage", move |asked| {
         is_over.fetch_or(progress.borrow().outage.is_some(), SeqCst);
@@ -115,7 +117,8 @@ async fn an_outage_costs_no_second_read(store: &Store, bench: &Bench) {
 
 async fn a_stopped_copy_sends_only_the_missing_parts(store: &Store, bench: &Bench) {
     let context = bench.context();
-    let (cancel, parts) = (context.cancel.clone(), AtomicUsize::new(0));
+    let cancel = context.cancel.clone();
+    let parts = AtomicUsize::new(0);
     let pausing = store.write_only("paused", move |asked| {
         if asked.is_part() && parts.fetch_add(1, SeqCst) == 1 {
             cancel.cancel();
@@ -126,7 +129,8 @@ async fn a_stopped_copy_sends_only_the_missing_parts(store: &Store, bench: &Benc
     assert!(matches!(paused, Err(TransferError::Cancelled { .. })), "{paused:?}");
 
     // The store completes the upload, but the copy ends before it learns that.
-    let (parts, completions) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let parts = AtomicUsize::new(0);
+    let completions = AtomicUsize::new(0);
     let failing = store.write_only("paused", move |asked| {
         let completes = asked.method == "POST" || asked.target.ends_with("comp=blocklist");
         match completes.then(|| completions.fetch_add(1, SeqCst)) {
@@ -176,7 +180,8 @@ async fn a_rescan_asks_only_about_new_objects(store: &Store, bench: &Bench) {
         counted.fetch_add(1, SeqCst);
         Act::Pass
     });
-    let (mounts, blocks) = ([at_root(source.clone())[0].open().unwrap()], bench.blocks());
+    let mounts = [at_root(source.clone())[0].open().unwrap()];
+    let blocks = bench.blocks();
     let scan = async || {
         requests.store(0, SeqCst);
         let history = ScanHistory { listing: Some(blocks.scan_listing("source").unwrap()), ..ScanHistory::default() };
@@ -240,7 +245,8 @@ async fn oss_uploads_are_verified_resumed_and_cleaned_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outage_of_the_source_ends_a_run_whose_files_wait_for_streams() {
-    let (store, bench) = (Store::Oss(Oss::start(None)), Bench::new());
+    let store = Store::Oss(Oss::start(None));
+    let bench = Bench::new();
     let source =
         store.behind("x", |asked| if asked.is_download() { Act::Answer("502 Bad Gateway".into()) } else { Act::Pass });
     for name in ["a", "b"] {

@@ -56,7 +56,9 @@ fn event(attribute: impl Fn(&str) -> Option<String>) -> Result<CloudEvent, Event
     if required("specversion")? != "1.0" {
         return Err(EventError::Attribute { attribute: "specversion", expected: "1.0" });
     }
-    let (source, id, kind) = (required("source")?, required("id")?, required("type")?);
+    let source = required("source")?;
+    let id = required("id")?;
+    let kind = required("type")?;
     if kind.len() > MAX_TYPE {
         return Err(EventError::Attribute { attribute: "type", expected: "no longer than 256 bytes" });
     }
@@ -86,7 +88,8 @@ mod tests {
         assert_eq!(read(&[], &json!([own, own])).unwrap(), [binary.clone(), binary.clone()].concat());
         // The same id of another source is another event.
         let mut other = own;
-        (other["source"], other["id"]) = (json!("/c"), json!("i7"));
+        other["source"] = json!("/c");
+        other["id"] = json!("i7");
         assert_ne!(read(&[], &other).unwrap(), binary);
     }
 

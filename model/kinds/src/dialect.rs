@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn aliases_are_translated_and_native_names_take_precedence() {
-        let (place, keys) = (("endpoint", "http://m:9000"), [("access_key_id", "a"), ("secret_access_key", "b")]);
+        let place = ("endpoint", "http://m:9000");
+        let keys = [("access_key_id", "a"), ("secret_access_key", "b")];
         for options in [
             &[
                 ("alluxio.underfs.s3.endpoint", "http://m:9000"),

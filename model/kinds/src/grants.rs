@@ -333,6 +333,7 @@ fn parts(path: &str) -> Vec<&str> {
 
 /// Whether `path` is `granted` or lies below it.
 fn covers(granted: &str, path: &str) -> bool {
-    let (granted, path) = (parts(granted), parts(path));
+    let granted = parts(granted);
+    let path = parts(path);
     granted.is_empty() || (path.starts_with(&granted) && !path.contains(&".."))
 }

@@ -162,7 +162,8 @@ fn validate_quota(new: &Value, old: Option<&Value>) -> Result<FieldErrors, Decod
 /// The kind that a store key belongs to.
 pub fn kind_of_key(key: &str) -> Option<&'static Kind> {
     let mut parts = key.strip_prefix("/registry/")?.splitn(3, '/');
-    let (group, plural) = (parts.next()?, parts.next()?);
+    let group = parts.next()?;
+    let plural = parts.next()?;
     let group = if group == "core" { "" } else { group };
     find(group, plural)
 }

@@ -199,7 +199,8 @@ impl Request<'_> {
     /// A message that refuses the request on `cluster`, or on all clusters if `None`, and says how an administrator can
     /// allow it.
     pub fn refusal(self, cluster: Option<&str>) -> String {
-        let (Borrower { storage, namespace, origin, .. }, uri) = (self.borrower, self.uri);
+        let Borrower { storage, namespace, origin, .. } = self.borrower;
+        let uri = self.uri;
         if self.options.contains_key(DIGEST_OPTION) {
             return format!(
                 "{uri} is opened with the variables of an administrator's command, which apply only to that command's \

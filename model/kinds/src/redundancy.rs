@@ -62,7 +62,8 @@ impl DatasetStatus {
     /// Names the restore points of which every copy is known to have lost a file, if there are any.
     pub fn broken_restore_points(&self) -> Option<String> {
         let broken: Vec<_> = self.restore_points().filter_map(|it| Some((it.number, self.lost_file_of(it)?))).collect();
-        let (path, numbers) = (broken.first()?.1, broken.iter().map(|(number, _)| number.to_string()));
+        let path = broken.first()?.1;
+        let numbers = broken.iter().map(|(number, _)| number.to_string());
         Some(format!(
             "no copy has all files of the restore point of version {}, such as {path:?}: its other files can be read until \
              it expires",
@@ -226,7 +227,8 @@ mod tests {
     #[test]
     fn only_a_loss_that_leaves_one_place_or_none_is_a_risk() {
         let gone = json!({ "reason": "Unreachable", "message": "no answer", "since": "2026-01-02T00:00:00Z" });
-        let (sound, absent) = (json!({}), json!({ "absence": gone }));
+        let sound = json!({});
+        let absent = json!({ "absence": gone });
         let shown = |found: Redundancy| (found.places, found.risk.unwrap_or_default());
         let of = |source_outage: &Value, homes: &[Value]| shown(judged("s3://raw/d", source_outage, &[], homes));
         assert_eq!(of(&Value::Null, &[]), (1, String::new()));
@@ -251,7 +253,8 @@ mod tests {
     #[test]
     fn a_tag_is_at_risk_when_its_keepers_are_lost() {
         let gone = json!({ "reason": "Missing", "message": "", "since": "2026-01-02T00:00:00Z" });
-        let (keeps, lost) = (json!({ "kept": ["one"] }), json!({ "kept": ["one"], "absence": gone }));
+        let keeps = json!({ "kept": ["one"] });
+        let lost = json!({ "kept": ["one"], "absence": gone });
         let at_risk = |homes: &[Value]| judged("s3://raw/d", &Value::Null, &["v1"], homes).tags_at_risk;
         assert_eq!(at_risk(&[home("one", &keeps)]), [""; 0]);
         assert_eq!(at_risk(&[home("one", &lost), home("two", &json!({}))]), ["v1"]);

@@ -37,7 +37,8 @@ impl fmt::Display for Unknown {
 /// If anything else does not match the kind's schema.
 pub fn object<R: Resource>(object: &Value) -> Result<(R, Vec<Unknown>), DecodeError> {
     R::from_value(object).map(|read| (read, Vec::new())).or_else(|error| {
-        let (mut object, mut unknown) = (object.clone(), Vec::new());
+        let mut object = object.clone();
+        let mut unknown = Vec::new();
         let Some(status) = object.get_mut("status") else { return Err(error) };
         replace_unknown(&schema::<R>().as_value()["properties"]["status"], status, "status", &mut unknown);
         Ok((R::from_value(&object)?, unknown))
@@ -50,7 +51,8 @@ pub fn object<R: Resource>(object: &Value) -> Result<(R, Vec<Unknown>), DecodeEr
 /// If anything else does not match the type.
 pub fn answer<T: DeserializeOwned + JsonSchema>(answer: &Value) -> Result<(T, Vec<Unknown>), DecodeError> {
     read_value(answer).map(|read| (read, Vec::new())).or_else(|_| {
-        let (mut answer, mut unknown) = (answer.clone(), Vec::new());
+        let mut answer = answer.clone();
+        let mut unknown = Vec::new();
         replace_unknown(schema::<T>().as_value(), &mut answer, "", &mut unknown);
         Ok((read_value(&answer)?, unknown))
     })
@@ -88,7 +90,8 @@ fn replace_unknown(schema: &Value, value: &mut Value, path: &str, unknown: &mut 
             stand_in.clone_into(text);
         }
         Value::Array(items) => {
-            let (schema, mut number) = (inner(&|it| it.get("items")).unwrap_or(&Value::Null), 0);
+            let schema = inner(&|it| it.get("items")).unwrap_or(&Value::Null);
+            let mut number = 0;
             items.retain_mut(|item| {
                 number += 1;
                 replace_unknown(schema, item, &format!("{path}[{}]", number - 1), unknown)

@@ -183,7 +183,8 @@ mod tests {
     // Promise: clusters/once
     #[test]
     fn a_repeated_batch_counts_once() {
-        let (mut usage, dataset) = (Usage::default(), ObjectMeta::default());
+        let mut usage = Usage::default();
+        let dataset = ObjectMeta::default();
         assert_eq!([1, 1, 2, 1].map(|day| usage.add(&dataset, "", &batch(day))), [true, false, true, false]);
         assert_eq!(usage.days.values().map(|total| total.counts).collect::<Vec<_>>(), [READ; 2]);
         assert!(usage.readers.is_empty());
@@ -207,7 +208,8 @@ mod tests {
 
     #[test]
     fn history_is_bounded_and_keeps_the_last_use() {
-        let (mut usage, mut dataset) = (Usage::default(), ObjectMeta::default());
+        let mut usage = Usage::default();
+        let mut dataset = ObjectMeta::default();
         dataset.annotations.insert(RECORD_READERS.into(), "true".into());
         for day in (1..=300).chain([0]) {
             usage.add(&dataset, "", &batch(day));

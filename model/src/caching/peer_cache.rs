@@ -247,7 +247,8 @@ mod tests {
             let nodes: Vec<_> = capacities.iter().enumerate().map(|(n, bytes)| node(&format!("n{n}"), *bytes)).collect();
             let gone = &nodes[gone % nodes.len()].name;
             let rest: Vec<_> = nodes.iter().filter(|node| node.name != *gone).cloned().collect();
-            let (with, without) = (owners(&nodes, 200), owners(&rest, 200));
+            let with = owners(&nodes, 200);
+            let without = owners(&rest, 200);
             for (range, owner) in &with {
                 prop_assert!(owner == gone || without[range] == *owner, "{range:?}: {owner} → {}", without[range]);
             }

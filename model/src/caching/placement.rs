@@ -97,7 +97,8 @@ pub fn place<'a>(
             !is_lost
         });
     }
-    let (spread_label, eligible) = (spread_label(&choice.spread_by), fitting.len());
+    let spread_label = spread_label(&choice.spread_by);
+    let eligible = fitting.len();
     for (place, (cluster, domain)) in ranked(fitting, spread_label, &previous).into_iter().enumerate() {
         let holds = previous.contains(cluster.metadata.name.as_str());
         if place < desired {

@@ -113,7 +113,10 @@ pub(crate) fn take_over(home: &mut Home, now: Timestamp) {
     }
     let claim = &mut home.claim;
     claim.counter = claim.counter.max(now.as_millisecond().unsigned_abs());
-    (claim.taken_over, claim.unconfirmed, claim.conflict, claim.writing) = (true, false, None, None);
+    claim.taken_over = true;
+    claim.unconfirmed = false;
+    claim.conflict = None;
+    claim.writing = None;
     claim.caught_up = false;
     outdate(home);
 }
@@ -121,7 +124,9 @@ pub(crate) fn take_over(home: &mut Home, now: Timestamp) {
 /// Records that an agent has found the copy to belong to someone else, or its claim to be ahead of the hub.
 pub(crate) fn lose(home: &mut Home, message: &str, has_known_files: bool) {
     let message = if home.mirror { message.to_owned() } else { advise_verification(message) };
-    (home.claim.conflict, home.claim.unconfirmed, home.claim.writing) = (Some(message), false, None);
+    home.claim.conflict = Some(message);
+    home.claim.unconfirmed = false;
+    home.claim.writing = None;
     if !has_known_files {
         home_state::distrusted(home);
     }

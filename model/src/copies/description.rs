@@ -183,7 +183,9 @@ impl Description {
     /// The description of the copy at `path` in its Storage. It lists only the versions that are tagged or in the copy,
     /// and the caller adds the rest of the history.
     pub(crate) fn of(dataset: &Dataset, status: &DatasetStatus, home: &Home, path: &str, now: Timestamp) -> Self {
-        let (meta, spec, active) = (&dataset.metadata, &dataset.spec, dataset.cutover());
+        let meta = &dataset.metadata;
+        let spec = &dataset.spec;
+        let active = dataset.cutover();
         let sources = sources_of(spec);
         let lacks_options = spec.mounts.iter().zip(&sources).any(|(mount, described)| {
             let mount = spec.with_shared_options(mount);
@@ -257,7 +259,8 @@ impl Description {
         if let Some(cutover) = &mut self.cutover {
             cutover.source = without_secrets(&cutover.source);
             (cutover.storage, cutover.replaces) = Default::default();
-            (cutover.previous_cluster, cutover.old_sources) = (None, None);
+            cutover.previous_cluster = None;
+            cutover.old_sources = None;
         }
     }
 
@@ -325,7 +328,9 @@ impl Description {
     fn check_history(&self) -> Result<(), String> {
         require(self.versions.len() <= MAX_VERSIONS, || format!("it has more than {MAX_VERSIONS} versions"))?;
         require(self.next_version <= MAX_NUMBER, || format!("the version number {} is too high", self.next_version))?;
-        let (mut last, mut roots, mut tags) = (0, BTreeSet::new(), BTreeSet::new());
+        let mut last = 0;
+        let mut roots = BTreeSet::new();
+        let mut tags = BTreeSet::new();
         for version in &self.versions {
             let number = version.number;
             require(last < number && number <= MAX_NUMBER, || format!("the version number {number} is out of order"))?;

@@ -19,14 +19,16 @@ use crate::protocol::report::Version;
 
 fn set_version(home: &mut Home, version: &Version) {
     home.root.clone_from(&version.root);
-    (home.bytes, home.files) = (version.totals.bytes, version.totals.files);
+    home.bytes = version.totals.bytes;
+    home.files = version.totals.files;
 }
 
 /// Records that a pass has copied and verified all files of a version.
 pub(crate) fn completed(home: &mut Home, version: &Version, now: Timestamp) {
     if home.state != HomeState::Removing {
         set_version(home, version);
-        (home.state, home.verified_time) = (HomeState::Ready, now);
+        home.state = HomeState::Ready;
+        home.verified_time = now;
         home.outage.take_if(|outage| outage.is_missing());
     }
 }
@@ -36,7 +38,8 @@ pub(crate) fn left_unfinished(home: &mut Home, version: &Version, now: Timestamp
     // The state is kept if the pass changed nothing, because the previous version is then still complete. A Damaged
     // copy stays Damaged.
     if version.root != home.root && matches!(home.state, HomeState::Ready | HomeState::Incomplete) {
-        (home.state, home.verified_time) = (HomeState::Incomplete, now);
+        home.state = HomeState::Incomplete;
+        home.verified_time = now;
     }
     set_version(home, version);
 }
@@ -51,7 +54,8 @@ pub(crate) fn may_have_changed(home: &mut Home) {
 /// Records that a check has read all files of the copy and found them intact.
 pub(crate) fn found_intact(home: &mut Home, now: Timestamp) {
     if home.state != HomeState::Removing {
-        (home.state, home.verified_time) = (HomeState::Ready, now);
+        home.state = HomeState::Ready;
+        home.verified_time = now;
         home.outage.take_if(|outage| outage.is_missing());
     }
 }

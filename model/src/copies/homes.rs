@@ -30,7 +30,8 @@ pub fn reconcile(status: &mut DatasetStatus, storages: &BTreeMap<String, Storage
         let storage = storages.get(&home.storage).filter(|storage| home.is_in(storage));
         match storage {
             Some(storage) => {
-                (home.storage_uid, home.server) = (storage.metadata.uid.clone(), storage.server());
+                home.storage_uid = storage.metadata.uid.clone();
+                home.server = storage.server();
                 home.cluster.clone_from(&storage.spec.cluster);
             }
             None => {
@@ -469,7 +470,8 @@ mod tests {
     #[test]
     fn transferred_copies_have_one_owner_and_keep_their_version() {
         let [mut old, mut new] = ["old", "new"].map(|name| Dataset::new("default", name, DatasetSpec::default()));
-        (old.metadata.generation, new.metadata.generation) = (3, 1);
+        old.metadata.generation = 3;
+        new.metadata.generation = 1;
         old.status = Some(DatasetStatus { observed_generation: 3, ..status(&["one"]) });
         let with_copy = Dataset { status: Some(status(&["two"])), ..new.clone() };
         let mut other_source = new.clone();

@@ -122,9 +122,12 @@ mod tests {
     #[test]
     fn a_copy_is_removed_only_if_no_version_that_matters_goes_with_it() {
         use Duty::{InUse, RestorePoint, Tagged, Unmoved};
-        let (plain, tagged, pinned) = (&json!({}), &json!({ "tags": ["v1"] }), &json!({ "inUse": true }));
+        let plain = &json!({});
+        let tagged = &json!({ "tags": ["v1"] });
+        let pinned = &json!({ "inUse": true });
         let point = &json!({ "restorePoint": {} });
-        let (has, keeps) = (&json!({ "root": "one" }), &json!({ "kept": ["one"] }));
+        let has = &json!({ "root": "one" });
+        let keeps = &json!({ "kept": ["one"] });
         let damaged = &json!({ "root": "one", "state": "Damaged" });
         let lacks_a_file = &json!({ "kept": ["one"], "keeping": { "damaged": { "one": "a" } } });
         let outage = json!({ "reason": "Unreachable", "message": "", "since": "2026-01-02T00:00:00Z" });
@@ -154,7 +157,9 @@ mod tests {
 
     #[test]
     fn only_the_copies_of_a_rule_and_the_last_one_set_aside_a_restore_point() {
-        let (point, has, other) = (&json!({ "restorePoint": {} }), &json!({ "root": "one" }), &json!({}));
+        let point = &json!({ "restorePoint": {} });
+        let has = &json!({ "root": "one" });
+        let other = &json!({});
         for (own, of_rule, expected) in [(has, has, [false, true]), (has, other, [true, true])] {
             let status = status(point, own, of_rule, true);
             assert_eq!([0, 1].map(|at| duty(&status, &status.homes[at], &status.versions[0]).is_some()), expected);

@@ -64,7 +64,8 @@ pub struct Registry {
 /// The sources of a dataset as occupants. Sources in read-only backends are left out, because no target can overlap
 /// them.
 pub fn sources(dataset: &Dataset) -> Vec<Occupant> {
-    let (meta, status) = (&dataset.metadata, dataset.status.as_ref());
+    let meta = &dataset.metadata;
+    let status = dataset.status.as_ref();
     let named: Vec<&str> = annotations::source_clusters(meta).collect();
     // A folder that a command has registered is on the machine of that command.
     let only_cluster = if let ([only], true) = (&named[..], is_registered(meta)) { Some(*only) } else { None };
@@ -173,7 +174,8 @@ pub fn source_places(dataset: &Dataset, status: &DatasetStatus) -> Vec<Place> {
 /// Sets or clears the condition which warns that a dataset's source lies in another dataset's mirror. `nearby` lists
 /// the datasets with a copy that may contain one of the sources.
 pub fn note_mirrored_source(dataset: &Dataset, status: &mut DatasetStatus, nearby: &[Dataset], now: Timestamp) {
-    let (meta, places) = (&dataset.metadata, source_places(dataset, status));
+    let meta = &dataset.metadata;
+    let places = source_places(dataset, status);
     let has_source = |home: &Home| {
         is_established_mirror(home) && home.place().is_some_and(|own| places.iter().any(|place| own.contains(place)))
     };
@@ -262,7 +264,10 @@ mod tests {
     }
 
     fn occupant(role: Role, namespace: &str, text: &str, cluster: &str) -> Occupant {
-        let (namespace, name, copy, cluster) = (namespace.into(), "other".into(), String::new(), cluster.into());
+        let namespace = namespace.into();
+        let name = "other".into();
+        let copy = String::new();
+        let cluster = cluster.into();
         Occupant { role, namespace, name, copy, endpoint: endpoint(text), cluster, found_at: None, gives_way: false }
     }
 

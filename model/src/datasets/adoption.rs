@@ -71,7 +71,8 @@ impl Adoption {
     /// The result for a copy that is not adopted.
     pub fn skipped(found: &FoundCopy, why: String) -> Self {
         let (namespace, dataset) = name_of(found).unwrap_or_default();
-        let (namespace, dataset) = (namespace.to_owned(), dataset.to_owned());
+        let namespace = namespace.to_owned();
+        let dataset = dataset.to_owned();
         Self { path: found.path.clone(), namespace, dataset, notes: vec![why], ..Self::default() }
     }
 }
@@ -137,7 +138,8 @@ fn is_ahead(inputs: &Inputs<'_>, home: &Home, found: &FoundCopy) -> bool {
 /// left unchanged, so nothing is written to the copy until a user adopts it. Returns `None` if the copy shows a cutover
 /// that the hub does not know, which is also left to the user.
 pub fn catch_up(inputs: &Inputs<'_>, found: &FoundCopy) -> Option<Dataset> {
-    let (uri, existing) = (uri_of(inputs.storage, found)?.to_string(), inputs.existing?);
+    let uri = uri_of(inputs.storage, found)?.to_string();
+    let existing = inputs.existing?;
     let old = existing.status.as_ref()?.homes.iter().find(|home| home.is_in(inputs.storage) && home.uri == uri)?;
     let cutover_time = found.contents.as_ref().ok()?.description.cutover.as_ref().map(|cutover| cutover.time);
     let has_other_source = found.claim.as_ref()?.is_source || cutover_time != existing.cutover().map(|it| it.time);
@@ -239,7 +241,8 @@ fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: 
     // A claim also says `is_source` without a cutover, if one of the sources in the spec lies inside the copy.
     let has_source = description.sources.iter().any(|it| Uri::parse(&it.mount_point).is_ok_and(|it| uri.contains(&it)));
     if description.copy.is_source && !claim.is_source {
-        (description.cutover, description.copy.is_source) = (None, false);
+        description.cutover = None;
+        description.copy.is_source = false;
         description.copy.state = HomeState::Incomplete;
         notes.push(
             "it has stopped being the source since it was described, so the next sync compares its files".to_owned(),
@@ -265,7 +268,8 @@ fn follow_claim(description: &mut Description, claim: &Claim, uri: &Uri, notes: 
 }
 
 fn new_dataset(description: &Description) -> Dataset {
-    let (mounts, access_modes) = (description.sources.clone(), description.access_modes.clone());
+    let mounts = description.sources.clone();
+    let access_modes = description.access_modes.clone();
     let spec = DatasetSpec { mounts, access_modes, ..DatasetSpec::default() };
     let mut dataset = Dataset::new(&description.namespace, &description.name, spec);
     dataset.metadata.labels.clone_from(&description.labels);
@@ -330,7 +334,8 @@ fn new_home(
     uri: &Uri,
     notes: &mut Vec<String>,
 ) -> Home {
-    let (copy, now) = (&description.copy, inputs.now);
+    let copy = &description.copy;
+    let now = inputs.now;
     let mut home = Home {
         root: copy.root.clone(),
         bytes: copy.bytes,
@@ -385,8 +390,11 @@ fn new_home(
 /// Clears the scanned history of a dataset that was created again, so that the description's history can take its
 /// place.
 fn reset(dataset: &Dataset, status: &mut DatasetStatus, description: &Description) {
-    (status.root, status.scanned_root, status.version) = (None, None, 0);
-    (status.rewrites, status.rollback) = (description.rewrites, description.rollback.clone());
+    status.root = None;
+    status.scanned_root = None;
+    status.version = 0;
+    status.rewrites = description.rewrites;
+    status.rollback = description.rollback.clone();
     status.versions.clear();
     status.placed_versions.clear();
     if status.source_cluster.is_some() {

@@ -99,7 +99,8 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopySta
         unmet.extend(own.filter_map(|copy| copy.unmet.clone()));
     }
     if unmet.is_empty() && request.follows() {
-        let (kept, current) = (state.protection.version, status.version);
+        let kept = state.protection.version;
+        let current = status.version;
         // If the spec has changed since the last scan, the new sources or filter may have files that no copy has yet.
         let has_other_sources = status.observed_generation != state.dataset.metadata.generation;
         unmet.extend(match status.source_problem() {
@@ -137,7 +138,8 @@ fn judge(state: &State<'_>, request: &Request, choice: Choice, copies: &[CopySta
 
 /// Sets the time of the next scan of the sources, once the previous scan has ended.
 fn schedule_scan(state: &mut State<'_>, requests: &[Request], has_new_rule: bool) {
-    let (inputs, status) = (state.inputs, state.status());
+    let inputs = state.inputs;
+    let status = state.status();
     let last = status.scan.full_scan_time.or(status.scanned_time);
     let following = || requests.iter().filter(|request| request.follows());
     let is_polled =

@@ -75,7 +75,8 @@ impl<'a> Watchers<'a> {
         let homes = self.known.homes.iter().filter(|home| home.mirror && !self.dataset.has_source_in(home));
         let mut mirrors = Vec::new();
         for name in follower.targets() {
-            let (storage, before) = (self.storages.get(name)?, mirrors.len());
+            let storage = self.storages.get(name)?;
+            let before = mirrors.len();
             let there = homes.clone().filter(|home| home.is_in(storage));
             mirrors.extend(there.map(|home| Mirror { home, storage, executor: &home.cluster }));
             if mirrors.len() == before && self.dataset.cutover().is_none_or(|cutover| cutover.storage != name) {

@@ -231,7 +231,8 @@ mod tests {
             { "mountPoint": "file:///in", "path": "/a/in", "readOnly": true },
             { "mountPoint": "s3://bucket/out", "path": "/a/out" },
         ]);
-        let (sources, path) = (sources(mounts, json!({})).unwrap(), |text| RelativePath::parse(text).unwrap());
+        let sources = sources(mounts, json!({})).unwrap();
+        let path = |text| RelativePath::parse(text).unwrap();
         let (endpoint, inside) = sources.replaceable(&path("a/out/x/y")).unwrap();
         assert_eq!((endpoint.uri.scheme(), inside.as_str()), ("s3", "x/y"));
         for (text, why) in [("a/in/x", "readOnly"), ("a/output", "none of its sources"), ("a/out", "top directory")] {

@@ -161,7 +161,8 @@ impl Renderer<'_> {
         if let Some(option) = options.iter().find(|option| !Settings::matches(JVM_OPTIONS, option)) {
             return Err(format!("JVM option {option} is not allowed: use {}", JVM_OPTIONS.join(", ")));
         }
-        let (home, directory) = (node.program, node.directory);
+        let home = node.program;
+        let directory = node.directory;
         let fixed = [
             ("alluxio.home", home.to_owned()),
             ("alluxio.conf.dir", format!("{directory}/config")),
@@ -188,7 +189,8 @@ impl Renderer<'_> {
     }
 
     fn master(&self) -> Result<Component, String> {
-        let (node, cache) = (self.node, self.node.cache(self.work));
+        let node = self.node;
+        let cache = self.node.cache(self.work);
         let root = self.work.mounts.iter().find(|mount| mount.endpoint.path.is_empty());
         let (store, options) = root.map_or_else(|| (format!("{cache}/root"), Properties::new()), under_store);
         let names: Vec<_> =

@@ -109,7 +109,8 @@ impl Runtime {
 
     /// Why the native cache serves in place of an engine that is not enabled.
     pub fn not_enabled(&self) -> String {
-        let (kind, engine) = (&self.kind, self.engine.as_deref().unwrap_or(NATIVE));
+        let kind = &self.kind;
+        let engine = self.engine.as_deref().unwrap_or(NATIVE);
         let template = engine.split_once('/').map(|(_, template)| template);
         let place = self.cluster.as_ref().map_or_else(|| "any cluster".to_owned(), |name| format!("cluster {name}"));
         match template {

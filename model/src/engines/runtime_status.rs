@@ -9,7 +9,8 @@ pub fn runtime_status(kind: &str, engines: &[&EngineStatus]) -> Map<String, Valu
     let sum = |count: fn(&EngineStatus) -> u32| engines.iter().copied().map(count).sum::<u32>();
     let waiting = engines.iter().find(|engine| !engine.ready);
     let message = waiting.map_or("", |engine| &engine.message);
-    let (masters, clients) = (sum(|engine| engine.ready_masters), sum(|engine| engine.ready_clients));
+    let masters = sum(|engine| engine.ready_masters);
+    let clients = sum(|engine| engine.ready_clients);
     let workers = [sum(|engine| engine.desired_workers), sum(|engine| engine.ready_workers)];
     let mut status = Map::new();
     for (part, [desired, ready]) in [("Master", [masters; 2]), ("Worker", workers), ("Fuse", [clients; 2])] {

@@ -18,7 +18,8 @@ pub struct Settings(pub BTreeMap<String, String>);
 
 impl Settings {
     pub fn flatten(spec: &Value) -> Self {
-        let (mut flat, mut pending) = (BTreeMap::new(), vec![(String::new(), spec)]);
+        let mut flat = BTreeMap::new();
+        let mut pending = vec![(String::new(), spec)];
         while let Some((path, value)) = pending.pop() {
             let dot = if path.is_empty() { "" } else { "." };
             match value {

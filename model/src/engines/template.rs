@@ -140,8 +140,9 @@ fn options(work: &EngineWork, template: &Template, role: Role) -> BTreeMap<Strin
 
 /// The variables that Fluid's contract gives a component whose engine is in `directory`. None is secret.
 pub fn contract_env(work: &EngineWork, template: &Template, role: Role, directory: &str) -> Vec<(String, String)> {
-    let (namespace, name, target) =
-        (work.dataset.namespace.clone(), work.runtime.clone(), format!("{directory}/mount"));
+    let namespace = work.dataset.namespace.clone();
+    let name = work.runtime.clone();
+    let target = format!("{directory}/mount");
     let variables = if is_thin(work) {
         let options = options(work, template, role).into_iter();
         let options = options.map(|(name, value)| if value.is_empty() { name } else { format!("{name}={value}") });
@@ -177,9 +178,11 @@ fn is_enabled(work: &EngineWork, role: Role) -> bool {
 
 /// The configuration file, and a file for each secret option.
 fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTreeMap<String, String>, String> {
-    let (mut files, mut mounts) = (BTreeMap::new(), Vec::new());
+    let mut files = BTreeMap::new();
+    let mut mounts = Vec::new();
     for mount in &work.mounts {
-        let (values, mut secrets) = (node.options(mount)?, BTreeMap::new());
+        let values = node.options(mount)?;
+        let mut secrets = BTreeMap::new();
         for (option, reference) in &mount.endpoint.secrets {
             let file = format!("secrets/{}/{}", reference.name, reference.key);
             secrets.insert(option.clone(), format!("{}/{file}", node.directory));
@@ -197,7 +200,8 @@ fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTre
     let mode = if work.writable { "ReadWriteMany" } else { "ReadOnlyMany" };
     let mut config = json!({ "mounts": mounts, "targetPath": node.mount_point(), "accessModes": [mode] });
     for &role in template.components.keys() {
-        let (name, options) = (work.component_name(role.as_str()), options(work, template, role));
+        let name = work.component_name(role.as_str());
+        let options = options(work, template, role);
         if is_thin(work) {
             config["runtimeOptions"] = json!(options);
             continue;
@@ -215,7 +219,8 @@ fn files(work: &EngineWork, node: &Node<'_>, template: &Template) -> Result<BTre
 
 /// Replaces `$(NAME)` as Kubernetes does in a container's command and environment.
 fn expand(text: &str, env: &[(String, String)]) -> String {
-    let (mut expanded, mut rest) = (String::new(), text);
+    let mut expanded = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         let reference = after.strip_prefix('(').and_then(|inside| inside.split_once(')'));
         let found =
@@ -231,7 +236,8 @@ fn expand(text: &str, env: &[(String, String)]) -> String {
 /// command prints Fluid's list `mounted`, the list must contain every path, because Fluid's own sample exits
 /// successfully after a failed mount.
 fn mount_sources(work: &EngineWork, node: &Node<'_>, template: &Template) -> String {
-    let (mount, done) = (command(&template.mount_sources), shell_quoted(&format!("{}/mounted", node.cache(work))));
+    let mount = command(&template.mount_sources);
+    let done = shell_quoted(&format!("{}/mounted", node.cache(work)));
     let paths = command(work.mounts.iter().map(|mount| json!(format!("/{}", mount.endpoint.path)).to_string()));
     let wait = match (template.master_port, &template.master_check[..]) {
         (Some(_), _) => wait_for_master(node),
@@ -282,8 +288,8 @@ fn component(work: &EngineWork, node: &Node<'_>, template: &Template, role: Role
         script = script.line(&mount_sources(work, node, template));
     }
     if role == Role::Master && !template.report_summary.is_empty() {
-        let (report, file) =
-            (command(&template.report_summary), shell_quoted(&format!("{}/summary", node.cache(work))));
+        let report = command(&template.report_summary);
+        let file = shell_quoted(&format!("{}/summary", node.cache(work)));
         script = script.line(&format!("while sleep 3; do {report} >{file}.new && mv {file}.new {file} || :; done &"));
     }
     let readiness = (role == Role::Client).then_some(Probe::Mounted(work.mounts.len()));

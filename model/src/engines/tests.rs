@@ -102,7 +102,8 @@ fn only_a_later_exit_is_new() {
         let nodes = vec![NodeReport { node: "n".into(), exits, ..NodeReport::default() }];
         [status("a", &work, Some(&EngineReport { engine: work.engine.clone(), nodes, ..EngineReport::default() }))]
     };
-    let (first, second) = (after(9), after(10));
+    let first = after(9);
+    let second = after(10);
     let text = "1970-01-01T00:00:10Z: the worker of vineyard on node n exited and lost its objects; killed";
     assert_eq!((new_exit(&first, &second), second[0].restarts), (Some(text), Some(2)));
     assert_eq!([new_exit(&second, &second), new_exit(&second, &first)], [None; 2]);

@@ -77,7 +77,8 @@ impl EngineMount {
                 let namespace = dataset.metadata.namespace.clone();
                 (option.name.clone(), SecretKeySelector { namespace, ..option.value_from.secret_key_ref.clone() })
             });
-            let (path, secrets) = (mount.tree_path().to_owned(), secrets.collect());
+            let path = mount.tree_path().to_owned();
+            let secrets = secrets.collect();
             let endpoint = Endpoint {
                 path,
                 uri: Uri::engine(),

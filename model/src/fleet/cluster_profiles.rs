@@ -110,7 +110,8 @@ struct ProfileCondition {
 /// The conditions that a cluster's profile should have.
 fn conditions(cluster: &Cluster) -> [ProfileCondition; 3] {
     use ConditionStatus::{False, True, Unknown};
-    let (state, status) = (cluster.state(), cluster.status.clone().unwrap_or_default());
+    let state = cluster.state();
+    let status = cluster.status.clone().unwrap_or_default();
     let joined = if has_joined(cluster) {
         (True, "AgentJoined", "an agent has joined the hub")
     } else {
@@ -158,7 +159,9 @@ fn restate(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write
     let before: Vec<Condition> = serde_json::from_value(profile.status["conditions"].clone()).unwrap_or_default();
     let mut after = before.clone();
     for ProfileCondition { kind, status, reason, message } in conditions(cluster) {
-        let (kind, reason, message) = (kind.to_owned(), reason.to_owned(), message.to_owned());
+        let kind = kind.to_owned();
+        let reason = reason.to_owned();
+        let message = message.to_owned();
         let observed_generation = profile.metadata.generation;
         set_condition(
             &mut after,
@@ -169,7 +172,8 @@ fn restate(profile: &Profile, cluster: &Cluster, now: Timestamp) -> Option<Write
     let listed = profile.status["properties"].as_array().into_iter().flatten().cloned();
     let (ours, foreign): (Vec<Value>, Vec<Value>) =
         listed.partition(|property| property["name"].as_str().is_some_and(|name| name.ends_with(PROPERTY_SUFFIX)));
-    let (properties, version) = (properties(&status), status.control_plane.map(|found| found.version));
+    let properties = properties(&status);
+    let version = status.control_plane.map(|found| found.version);
     // The known Kubernetes version is kept if the agent reports none, as it does just after it has started.
     let known = &profile.status["version"]["kubernetes"];
     let version = version.filter(|version| !version.is_empty()).map_or_else(|| known.clone(), Value::from);
@@ -202,7 +206,8 @@ pub fn publish(manager: &str, clusters: &[Cluster], profiles: &[Profile], now: T
             }
             Some(profile) => {
                 if imported_from(cluster) != Some(&profile.path()) {
-                    let (path, other) = (profile.path(), profile.manager());
+                    let path = profile.path();
+                    let other = profile.manager();
                     plan.problems
                         .insert(format!("cluster {name} is not published: ClusterProfile {path} belongs to {other}"));
                 }
@@ -237,7 +242,8 @@ pub fn import(what: Import<'_>, clusters: &[Cluster], profiles: &[Profile]) -> P
     let by_name: BTreeMap<&String, &Cluster> = clusters.iter().map(|it| (&it.metadata.name, it)).collect();
     let mut paths = BTreeSet::new();
     for profile in profiles.iter().filter(is_chosen) {
-        let (ObjectMeta { name, labels, .. }, path) = (&profile.metadata, profile.path());
+        let ObjectMeta { name, labels, .. } = &profile.metadata;
+        let path = profile.path();
         let write = match (by_name.get(name), Cluster::INFO.name_rule.problem(name)) {
             (_, Some(problem)) => Err(format!("a Cluster's name {problem}")),
             (None, None) if plan.writes.contains_key(name) => Err("another profile has the same name".to_owned()),
@@ -311,7 +317,8 @@ mod tests {
 
     #[test]
     fn a_current_status_is_not_written_again() {
-        let (cluster, mut profile) = (imported("a", "n", "host"), profile("n", "a", "us"));
+        let cluster = imported("a", "n", "host");
+        let mut profile = profile("n", "a", "us");
         profile.status = json!({ "properties": [{ "name": "owner.example.com", "value": "x" }] });
         let Some(Write::PatchStatus(patch)) = restate(&profile, &cluster, Timestamp::UNIX_EPOCH) else { panic!() };
         assert_eq!(patch["status"]["properties"], profile.status["properties"]);

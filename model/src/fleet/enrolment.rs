@@ -68,7 +68,8 @@ pub struct Decision {
 /// The join policy for one cluster of `issuer`. `segments` are the parts of the cluster's issuer URL that match a `*`
 /// in the issuer's pattern. Such a cluster can take only the name that is derived from its URL.
 pub fn issuer_policy(issuer: &ClusterIssuer, segments: &[&str]) -> JoinPolicy {
-    let (mut policy, own) = (issuer.spec.policy.clone(), &issuer.metadata.name);
+    let mut policy = issuer.spec.policy.clone();
+    let own = &issuer.metadata.name;
     if policy.names.is_empty() {
         policy.names.push(if segments.is_empty() { own.clone() } else { format!("{own}-*") });
     }
@@ -182,8 +183,10 @@ mod tests {
     #[test]
     fn no_cluster_takes_the_name_of_another() {
         use Approval::{Approved, Pending};
-        let (by_rule, by_hand) = (policy(&["edge-*"], &["*"]), policy(&["edge-*"], &["gpus"]));
-        let (mine, proven) = (applicant("mine", ""), applicant("new", "https://a"));
+        let by_rule = policy(&["edge-*"], &["*"]);
+        let by_hand = policy(&["edge-*"], &["gpus"]);
+        let mine = applicant("mine", "");
+        let proven = applicant("new", "https://a");
         let base = Request {
             name: "edge-1",
             applicant: &mine,

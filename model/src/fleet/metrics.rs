@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn label_values_are_escaped_and_buckets_are_cumulative() {
-        let (mut scrape, mut histogram) = (Scrape::default(), Histogram::default());
+        let mut scrape = Scrape::default();
+        let mut histogram = Histogram::default();
         [0.25, 0.5, 60.0].into_iter().for_each(|seconds| histogram.observe(seconds));
         scrape.sample(&families::CACHES, &["a\"b\\c\nd"], 2);
         scrape.histogram(&families::REQUEST_DURATION, &["rest"], &histogram);

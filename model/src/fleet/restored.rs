@@ -39,7 +39,8 @@ pub fn dataset(dataset: &mut Value, epoch: u64, age: SignedDuration) {
 /// Prepares a restored BackupRepository: pauses its retention, and drops a pending request to prune it.
 pub fn repository(repository: &mut Value) {
     let meta = &repository["metadata"];
-    let (generation, request) = (meta["generation"].clone(), meta["annotations"][PRUNE_REQUESTED].clone());
+    let generation = meta["generation"].clone();
+    let request = meta["annotations"][PRUNE_REQUESTED].clone();
     repository["status"]["restoredGeneration"] = generation;
     repository["status"]["pruneHandled"] = if request.is_null() { json!("") } else { request };
 }
@@ -97,7 +98,8 @@ mod tests {
         assert!(!restored.is_retention_paused(), "an edit is the user's word");
 
         let stays = |task| {
-            let (repository, endpoint) = (DatasetKey::default(), Endpoint::new(Uri::parse("s3://bin/r").unwrap()));
+            let repository = DatasetKey::default();
+            let endpoint = Endpoint::new(Uri::parse("s3://bin/r").unwrap());
             let work = RepositoryWork { repository, endpoint, request: String::new(), task, preconditions: None };
             assignment(&mut serde_json::to_value(Work::Repository(work)).unwrap())
         };

@@ -179,7 +179,8 @@ fn finish(
 }
 
 fn begin(inputs: &Inputs<'_>, mut status: DataBackupStatus) -> Plan {
-    let (spec, earlier_problem) = (&inputs.operation.spec, status.operation.problem.take());
+    let spec = &inputs.operation.spec;
+    let earlier_problem = status.operation.problem.take();
     let fail =
         |status, reason: Reason, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
     if !spec.common.dry_run && !dependency::check(&mut status.operation, inputs.dependency_state, inputs.now) {

@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn higher_priority_goes_first_and_blocked_operations_are_overtaken() {
         let max = |pool| (pool == SlotPool::Cluster("a") || pool == SlotPool::Cluster("b")).then_some(1);
-        let (low, high) = (waiting("1", 0, &["a"]), waiting("2", 5, &["a"]));
+        let low = waiting("1", 0, &["a"]);
+        let high = waiting("2", 5, &["a"]);
         let reasons = queue_reasons([], vec![low.clone(), high], max);
         assert!(reasons.len() == 1 && reasons["1"].contains("cluster a allows 1 at once"), "{reasons:?}");
         let stuck = waiting("3", 9, &["a", "b"]);

@@ -73,7 +73,8 @@ pub fn dependency_state(
     status: &OperationStatus,
     find: impl Fn(OperationKind, &str) -> Option<Predecessor>,
 ) -> DependencyState {
-    let (kind, name) = (after.kind.as_str(), &after.name);
+    let kind = after.kind.as_str();
+    let name = &after.name;
     let unsatisfiable = |reason, message| DependencyState::Unsatisfiable { reason, message };
     let waiting = status.waits_for_predecessor();
     if waiting == Some(false) {

@@ -47,7 +47,8 @@ pub struct Plan {
 
 /// Decides the next state.
 pub fn step(inputs: &Inputs<'_>) -> Plan {
-    let (flow, now) = (inputs.flow, inputs.now);
+    let flow = inputs.flow;
+    let now = inputs.now;
     let mut status = flow.status.clone().unwrap_or_default();
     status.operation.observed_generation = flow.metadata.generation;
     if status.steps.is_empty() {
@@ -121,7 +122,8 @@ fn try_again(flow: &DataFlow, status: &mut DataFlowStatus) -> bool {
 
 /// Advances one step if possible. Returns whether its phase changed.
 fn advance(inputs: &Inputs<'_>, next: &mut Plan, number: usize) -> bool {
-    let (flow, now) = (inputs.flow, inputs.now);
+    let flow = inputs.flow;
+    let now = inputs.now;
     let Some(known) = next.status.steps.get(number).cloned() else { return false };
     let mut after = match known.phase {
         StepPhase::Pending => pending(inputs, next, number, known.clone()),
@@ -182,7 +184,8 @@ fn running(inputs: &Inputs<'_>, next: &mut Plan, step: &FlowStep, mut known: Ste
 }
 
 fn pending(inputs: &Inputs<'_>, next: &mut Plan, number: usize, known: StepStatus) -> StepStatus {
-    let (flow, step) = (inputs.flow, &inputs.flow.spec.steps[number]);
+    let flow = inputs.flow;
+    let step = &inputs.flow.spec.steps[number];
     if is_stopped(flow) {
         return ended(known, StepPhase::Cancelled, "stopped before it began");
     }

@@ -72,7 +72,8 @@ pub fn pinned_version<'a>(load: &DataLoad, known: &'a DatasetStatus) -> Result<O
         return Ok(None);
     }
     let number = load.status.as_ref().and_then(|status| status.version).map(|number| number.to_string());
-    let (reference, created) = (number.as_ref().unwrap_or(&load.spec.version), load.metadata.creation_timestamp);
+    let reference = number.as_ref().unwrap_or(&load.spec.version);
+    let created = load.metadata.creation_timestamp;
     known.resolve_at(reference, created.unwrap_or_default()).map(Some)
 }
 

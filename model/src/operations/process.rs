@@ -163,7 +163,8 @@ fn begin(inputs: &Inputs<'_>, mut status: DataProcessStatus) -> Plan {
         let message = format!("planned only: it would run in {cluster}{why}");
         return finish(inputs, status, OperationPhase::Complete, Reason::DryRun, &message);
     }
-    (status.inputs, status.volumes) = (volumes::read(&volumes, &[]), volumes);
+    status.inputs = volumes::read(&volumes, &[]);
+    status.volumes = volumes;
     place(inputs, status)
 }
 
@@ -392,7 +393,8 @@ fn exited(
             (OperationPhase::Cancelled, Reason::Cancelled, format!("{}; its results were not awaited", report.message))
         }
         (_, Some(message), _) => {
-            (status.operation.reason, status.operation.message) = (Reason::ListingResults, message);
+            status.operation.reason = Reason::ListingResults;
+            status.operation.message = message;
             let started = |work: &ProcessWork| ProcessWork { has_started: work.directory.is_empty(), ..work.clone() };
             let assignment = inputs.assigned.map(|(cluster, work)| (cluster.to_owned(), started(work)));
             return Plan { status, mounts, assignment, datasets };

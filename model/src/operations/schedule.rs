@@ -70,7 +70,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
     if has_lost_dataset(&status) && !inputs.cancel {
         // The dataset exists under its name again, so scheduling resumes. Runs that were due meanwhile are skipped.
         status.wait(String::new());
-        (status.started_time, status.finished_time) = (None, None);
+        status.started_time = None;
+        status.finished_time = None;
         status.conditions.clear();
         status.runs = Some(RunsStatus { decided_time: Some(inputs.now), ..RunsStatus::default() });
     }

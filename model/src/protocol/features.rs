@@ -328,6 +328,7 @@ pub fn too_old(agent: impl std::fmt::Display, offered: &[impl AsRef<str>], neede
 /// unknown.
 pub fn cluster_too_old(cluster: &Cluster, needed: &[String]) -> Option<String> {
     let status = cluster.status.as_ref().filter(|status| !status.agent_version.is_empty())?;
-    let (name, version) = (&cluster.metadata.name, &status.agent_version);
+    let name = &cluster.metadata.name;
+    let version = &status.agent_version;
     too_old(format_args!("the agent of cluster \"{name}\" (version {version})"), &status.features, needed)
 }

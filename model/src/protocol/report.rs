@@ -166,7 +166,8 @@ pub fn merge<'a>(own: CacheReport, others: impl Iterator<Item = &'a CacheReport>
             merged.cached_bytes = merged.cached_bytes.saturating_add(other.cached_bytes);
             merged.cached_files = merged.cached_files.max(other.cached_files);
         } else if other.cached_bytes > merged.cached_bytes {
-            (merged.cached_bytes, merged.cached_files) = (other.cached_bytes, other.cached_files);
+            merged.cached_bytes = other.cached_bytes;
+            merged.cached_files = other.cached_files;
         }
         if merged.problem.is_none() {
             merged.problem.clone_from(&other.problem);
@@ -614,8 +615,8 @@ mod tests {
     // Promise: clusters/cache-status
     #[test]
     fn merged_report_has_the_worst_phase_and_the_most_cached_bytes() {
-        let (ready, filling) =
-            (cache_report("a", CachePhase::Ready, "r", 100), cache_report("b", CachePhase::Filling, "r", 40));
+        let ready = cache_report("a", CachePhase::Ready, "r", 100);
+        let filling = cache_report("b", CachePhase::Filling, "r", 40);
         let merged = merge(ready.clone(), [&filling].into_iter());
         assert_eq!((merged.phase, merged.cached_bytes, merged.nodes.len()), (CachePhase::Filling, 100, 2));
         let merged = merge(filling, [&ready].into_iter());

@@ -42,7 +42,8 @@ impl Pace {
     /// How many seconds a change can go unnoticed by polls. The worst case is a change that the last poll has just
     /// missed.
     pub(crate) fn lag(self, quiet_seconds: u64) -> u64 {
-        let (pause, listings) = (self.pause(quiet_seconds), 2 * self.pass_seconds);
+        let pause = self.pause(quiet_seconds);
+        let listings = 2 * self.pass_seconds;
         if listings > tolerance(pause) { pause + listings } else { pause }
     }
 }
@@ -103,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_reader_gets_each_batch_once_or_learns_that_it_has_missed_some() {
-        let (mut report, mut cursor) = (WatchReport { session: "one".into(), ..WatchReport::default() }, String::new());
+        let mut report = WatchReport { session: "one".into(), ..WatchReport::default() };
+        let mut cursor = String::new();
         ["a", "b"].into_iter().for_each(|path| report.push(vec![path.into()]));
         assert_eq!(report.read(&mut cursor), ["a", "b"]);
         assert!(report.read(&mut cursor).is_empty());

@@ -40,7 +40,8 @@ pub enum HealthChecker<'a> {
 /// Chooses the agent for a Storage's health check: the Storage's own agent or, for a bucket whose cluster is not Ready,
 /// another agent that reaches the bucket.
 pub fn choose_checker<'a>(storage: &'a Storage, clusters: &'a BTreeMap<String, Cluster>) -> HealthChecker<'a> {
-    let (own, endpoint) = (&storage.spec.cluster, sites::endpoint_of(storage));
+    let own = &storage.spec.cluster;
+    let endpoint = sites::endpoint_of(storage);
     let can_check = |cluster: &Cluster| {
         features::supports(cluster, features::HEALTH_CHECKS)
             && lending::refusal_in(cluster, endpoint.as_slice(), Access::Read).is_none()

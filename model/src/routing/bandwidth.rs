@@ -379,7 +379,8 @@ mod tests {
             ways in prop::collection::vec((cluster(), cluster()), 0..40),
         ) {
             let drawn: Vec<_> = links_drawn.iter().map(|&(from, to, cap)| (from, to, cap, None)).collect();
-            let (links, clusters) = (links(&drawn), clusters());
+            let links = links(&drawn);
+            let clusters = clusters();
             let transfers: Vec<_> = ways.iter().map(|(from, to)| transfer(from, to)).collect();
             let shares = shares(&links, &clusters, &transfers, NOON);
             prop_assert_eq!(shares.len(), transfers.len());

@@ -24,7 +24,8 @@ pub fn choose(first: &Source, sources: &[Source], cluster: &Cluster) -> Vec<Fall
             && features::needed_to_read(&source.endpoints).iter().all(|it| features::supports(cluster, it))
     };
     let mut left: Vec<Source> = sources.iter().filter(is_usable).cloned().collect();
-    let (mut found, mut clusters) = (Vec::new(), BTreeSet::from([first.cluster.clone()]));
+    let mut found = Vec::new();
+    let mut clusters = BTreeSet::from([first.cluster.clone()]);
     let mut taken = first.endpoints.clone();
     while let Some(next) = route::nearest(&left, &cluster.metadata.name).cloned() {
         left.retain(|source| source.endpoints != next.endpoints);

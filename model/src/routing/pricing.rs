@@ -57,7 +57,8 @@ impl Prices<'_> {
     /// The traffic of a pass through the agent when only totals are known. All reads are attributed to the most
     /// expensive source.
     pub(crate) fn through_agent(&self, route: &Route, read: Payload, written: Payload) -> Traffic {
-        let (reader, sources) = (self.reader(route), self.sites.of_source(&route.source));
+        let reader = self.reader(route);
+        let sources = self.sites.of_source(&route.source);
         let price = |at: &usize| self.leg(LegKind::Read, &sources[*at], &reader, 0).price_per_gb.unwrap_or_default();
         let dearest = (0..sources.len()).max_by(|a, b| price(a).total_cmp(&price(b)));
         let read = (0..sources.len()).map(|at| if Some(at) == dearest { read } else { Payload::default() }).collect();
@@ -81,8 +82,10 @@ impl Prices<'_> {
     }
 
     pub(crate) fn legs(&self, route: &Route, target: &Storage, traffic: &Traffic) -> Vec<Leg> {
-        let (reader, agent) = (self.reader(route), self.sites.of_agent(&route.executor));
-        let (sources, store) = (self.sites.of_source(&route.source), self.sites.of_target(target, &route.executor));
+        let reader = self.reader(route);
+        let agent = self.sites.of_agent(&route.executor);
+        let sources = self.sites.of_source(&route.source);
+        let store = self.sites.of_target(target, &route.executor);
         let mut legs = Vec::new();
         if traffic.copied.bytes > 0
             && let Some(source) = sources.first()
@@ -209,7 +212,8 @@ impl Prices<'_> {
     /// Fills in the legs, requests, time and cost of a pass over a dataset of `files` files.
     pub(crate) fn fill(&self, plan: &mut MigratePlan, route: &Route, target: &Storage, traffic: &Traffic, files: u64) {
         plan.legs = self.legs(route, target, traffic);
-        let (sources, written_to) = (&route.source.endpoints, sites::endpoint_of(target));
+        let sources = &route.source.endpoints;
+        let written_to = sites::endpoint_of(target);
         let listing = Payload { bytes: 0, requests: files / PAGE + 1 };
         // A server-side copy reads the object's metadata at both ends. The target is listed before and after the pass.
         let at_sources = sources.iter().enumerate().filter_map(|(at, source)| {

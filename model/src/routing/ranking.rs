@@ -184,7 +184,8 @@ fn evaluate(
             return candidate;
         }
     };
-    let (agent, bytes) = (sites.of_agent(&name), candidate.missing_bytes);
+    let agent = sites.of_agent(&name);
+    let bytes = candidate.missing_bytes;
     // An assumed site is treated as known here, because a guess is good enough for comparing clusters.
     let read = |site| {
         bandwidth::leg(inputs.links, inputs.clusters, LegKind::Read, &Site { assumed: false, ..site }, &agent, bytes)
@@ -192,7 +193,8 @@ fn evaluate(
     // It is not known how the missing bytes are spread over the sources, so all are priced at the most expensive one.
     let dearest = origins.into_iter().map(read).reduce(|a, b| if b.cost > a.cost { b } else { a });
     let forecast = bandwidth::forecast(inputs.links, inputs.clusters, dearest.as_slice());
-    (candidate.seconds, candidate.cost) = (forecast.seconds, dearest.and_then(|leg| leg.link.and(leg.cost)));
+    candidate.seconds = forecast.seconds;
+    candidate.cost = dearest.and_then(|leg| leg.link.and(leg.cost));
     candidate.reasons.extend(forecast.reasons);
     if candidate.room_bytes < candidate.missing_bytes {
         candidate.reasons.push("its cache has no room for the whole dataset".to_owned());

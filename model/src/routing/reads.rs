@@ -39,7 +39,8 @@ pub struct DatasetVersion {
 impl DatasetVersion {
     /// Version `root` as read from `source`.
     pub fn new(dataset: &Dataset, root: Root, source: &Source) -> Self {
-        let (meta, rewrites) = (&dataset.metadata, rewrites(dataset, root));
+        let meta = &dataset.metadata;
+        let rewrites = rewrites(dataset, root);
         let dataset = DatasetKey { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() };
         Self { dataset, root, rewrites, check_mtime: source.root.is_none(), reader: String::new() }
     }
@@ -161,7 +162,8 @@ fn gone(dataset: &Dataset, version: &str) -> String {
 pub fn sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>, root: Root) -> Vec<Source> {
     let Some(status) = &dataset.status else { return Vec::new() };
     let root = root.to_string();
-    let (version, is_current) = (status.version_of(&root), status.root.as_ref() == Some(&root));
+    let version = status.version_of(&root);
+    let is_current = status.root.as_ref() == Some(&root);
     let is_syncing = status.homes.iter().any(|home| home.keeping.pass.is_some());
     let outlasts_passes = !is_current || is_syncing || status.kept_versions().any(|kept| kept.root == root);
     let mut sources = route::copies(status, storages, &root, outlasts_passes);
@@ -238,7 +240,8 @@ pub fn candidates(
     let mut ranked = Vec::new();
     for cluster in clusters {
         let name = &cluster.metadata.name;
-        let (preferred, cache) = (name == client.cluster, caches.get(name));
+        let preferred = name == client.cluster;
+        let cache = caches.get(name);
         let local = boot.is_some()
             && boot == cluster.status.as_ref().and_then(|status| status.machine.split_whitespace().next());
         for (index, source) in sources.iter().enumerate() {
@@ -247,7 +250,8 @@ pub fn candidates(
             }
             let is_lent = source.identity_refusal(cluster).is_none();
             if source.reached_by(name) || (source.maybe_shared && (preferred || cache.is_some())) {
-                let (ready, own) = (cluster.state() == ClusterState::Ready, source.cluster.as_ref() == Some(name));
+                let ready = cluster.state() == ClusterState::Ready;
+                let own = source.cluster.as_ref() == Some(name);
                 let candidate = Candidate {
                     cluster: name.clone(),
                     source: source.clone(),

@@ -193,7 +193,8 @@ pub(crate) fn version_source(home: &Home, storages: &BTreeMap<String, Storage>, 
 
 /// The dataset's own sources, or the external engines through which they are read, whatever version they have.
 pub(crate) fn own_sources(dataset: &Dataset, storages: &BTreeMap<String, Storage>) -> Vec<Source> {
-    let (status, mut found) = (dataset.status.as_ref(), Vec::new());
+    let status = dataset.status.as_ref();
+    let mut found = Vec::new();
     let engines = || status.into_iter().flat_map(|status| &status.engines).filter(|engine| engine.source);
     found.extend(engines().map(|engine| Source {
         endpoints: vec![Endpoint::engine()],
@@ -551,7 +552,8 @@ impl<'a> Search<'a> {
 
     /// Adds a reason at the front for each relay that would work if both of its clusters were connected.
     fn note_offline_relays(&mut self, sources: &[Source]) {
-        let (target, clusters) = (self.cluster, self.clusters);
+        let target = self.cluster;
+        let clusters = self.clusters;
         for owner in sources.iter().filter_map(|source| source.cluster.as_deref()).filter(|owner| *owner != target) {
             let is_away = |name: &&str| clusters.get(*name).is_some_and(|it| it.state() == ClusterState::Unreachable);
             if self.path(owner).is_ok()

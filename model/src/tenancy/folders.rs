@@ -91,12 +91,14 @@ pub(crate) fn clusters(
     clusters: &BTreeMap<String, Cluster>,
     storage_clusters: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
-    let (known, named) = (known(dataset), Vec::from_iter(annotations::source_clusters(&dataset.metadata)));
+    let known = known(dataset);
+    let named = Vec::from_iter(annotations::source_clusters(&dataset.metadata));
     let owner = known.first().map(|folder| folder.cluster.as_str());
     if !named.is_empty() && dataset.cutover().is_none() && !in_spec(dataset).is_empty() {
         return Some(owner.filter(|it| named.contains(it)).into_iter().chain(named).map(str::to_owned).collect());
     }
-    let (owner, is_network) = (owner?, known.iter().all(|folder| folder.is_network));
+    let owner = owner?;
+    let is_network = known.iter().all(|folder| folder.is_network);
     let others = clusters.keys().filter(|name| is_network || share_machine(owner, name, clusters));
     let others = others.filter(|name| storage_clusters.is_empty() || storage_clusters.contains(*name));
     Some(std::iter::once(owner.to_owned()).chain(others.cloned()).collect())
@@ -133,7 +135,8 @@ pub struct Found<'a> {
 
 /// Why the folder that an agent has found is not the folder that was recorded. `None` if it is accepted.
 pub fn mismatch(check: &FolderCheck, known: &SourceFolder, found: Found<'_>) -> Option<String> {
-    let (SourceFolder { uri, cluster, mount_point, file_system, .. }, now) = (known, found.folder);
+    let SourceFolder { uri, cluster, mount_point, file_system, .. } = known;
+    let now = found.folder;
     if now.place.is_none() || now.place == known.place {
         return None;
     }
@@ -177,7 +180,8 @@ mod tests {
 
     #[test]
     fn folder_is_the_same_only_on_its_file_system() {
-        let (disk, share) = (folder("/mnt/disk", "ext4", "boot1 8:1"), folder("/mnt/disk", "nfs4", "filer"));
+        let disk = folder("/mnt/disk", "ext4", "boot1 8:1");
+        let share = folder("/mnt/disk", "nfs4", "filer");
         let root = folder("/", "ext4", "boot1 8:0");
         let here = FolderCheck::default();
         let rescan = FolderCheck { accepts_move: true, ..FolderCheck::default() };

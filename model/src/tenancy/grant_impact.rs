@@ -55,8 +55,10 @@ impl ImpactAnalysis {
     }
 
     pub fn add_object(&mut self, kind: &str, object: &Value) {
-        let (metadata, status) = (&object["metadata"], &object["status"]);
-        let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
+        let metadata = &object["metadata"];
+        let status = &object["status"];
+        let namespace = text(&metadata["namespace"]);
+        let name = text(&metadata["name"]);
         // A finished object still counts if it is a schedule, which shows the phase of its last run, or a backup, whose
         // snapshot stays in use.
         let has_ended = match text(&status["phase"]) {

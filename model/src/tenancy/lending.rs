@@ -43,7 +43,8 @@ pub fn lend(loans: &Loans, cluster: &str, endpoint: &mut Endpoint) {
     let is_allowed = |access: &Access| endpoint.request(*access).is_some_and(|request| loans.allow(cluster, request));
     let lent = [Access::Write, Access::Read].into_iter().find(is_allowed);
     if let Some(identity) = &mut endpoint.identity {
-        (identity.lent, identity.cluster) = (lent, Some(cluster.to_owned()));
+        identity.lent = lent;
+        identity.cluster = Some(cluster.to_owned());
     }
 }
 
@@ -111,7 +112,8 @@ pub fn attach(loans: &Arc<Loans>, cluster: &mut Cluster) {
 
 /// Why the agent of a cluster would not be allowed to open these endpoints. `None` also if no loans were [`attach`]ed.
 pub fn refusal_in(cluster: &Cluster, endpoints: &[Endpoint], access: Access) -> Option<String> {
-    let (name, loans) = (&cluster.metadata.name, cluster.status.as_ref()?.loans.as_ref()?);
+    let name = &cluster.metadata.name;
+    let loans = cluster.status.as_ref()?.loans.as_ref()?;
     endpoints.iter().find_map(|endpoint| {
         let refused = endpoint.request(access).filter(|request| !loans.allow(name, *request));
         endpoint.misuse().or_else(|| Some(refused?.refusal(Some(name))))

@@ -76,7 +76,8 @@ async fn follow(inner: &Inner) -> Result<(), StoreError> {
         // The watch starts after the resync, so read the metadata again: it may have changed during the resync.
         (meta, source) = checked_meta(inner).await?;
     }
-    let (forget, newest) = (meta.compacted, meta.at);
+    let forget = meta.compacted;
+    let newest = meta.at;
     inner.meta.send_replace(meta);
     let here = inner.replica.revision();
     inner.replica.apply(Vec::new(), Vec::new(), here, Some(forget)).await?;
@@ -232,7 +233,8 @@ impl Feed<'_> {
 /// Resyncs the catalog from etcd's state at one revision.
 async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
     let started = Instant::now();
-    let (mut at, mut count) = (0, 0);
+    let mut at = 0;
+    let mut count = 0;
     let mut filling = inner.replica.fill().await?;
     for range in [inner.keys.all_data(), inner.keys.all_audit()] {
         let KeyRange { start: mut key, end: range_end } = range;
@@ -271,7 +273,8 @@ async fn fill(inner: &Inner, source: &str) -> Result<(), StoreError> {
 
 /// Adds one page to the resync.
 async fn put(inner: &Inner, filling: Filling, page: &[KeyValue]) -> Result<Filling, StoreError> {
-    let (mut values, mut audit_batches) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut audit_batches = Vec::new();
     for kv in page {
         match inner.keys.read(kv.key())? {
             Key::Data(key) => values.push(key_value(key, kv)),

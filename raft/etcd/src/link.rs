@@ -139,7 +139,8 @@ impl Link {
         match answer.map_err(status) {
             // This error is retried, because during an upgrade the next member may be new enough.
             Ok(answer) if is_too_old(answer.version()) => {
-                let (version, [major, minor, patch]) = (answer.version(), MIN_VERSION);
+                let version = answer.version();
+                let [major, minor, patch] = MIN_VERSION;
                 Err(Fault::NotDone(format!(
                     "member {member} runs etcd {version}, whose watches are unreliable: upgrade it to \
                      {major}.{minor}.{patch} or newer"
@@ -269,7 +270,8 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
     if let Ok(origin) = format!("{scheme}://{authority}").parse() {
         endpoint = endpoint.origin(origin);
     }
-    let (host, port) = (target.host.clone(), target.port);
+    let host = target.host.clone();
+    let port = target.port;
     let mut unused = Some(host);
     let mut host_once = move || unused.take().ok_or_else(|| std::io::Error::other("the connection was closed"));
     let tls = if target.tls { tls } else { None };
@@ -280,7 +282,8 @@ fn channel(target: &Target, tls: Option<Arc<ClientConfig>>) -> Result<Channel, t
         })));
     };
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let (host, tls) = (host_once(), Arc::clone(&tls));
+        let host = host_once();
+        let tls = Arc::clone(&tls);
         async move {
             let host = host?;
             let secured = async {

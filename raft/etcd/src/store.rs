@@ -84,7 +84,8 @@ impl EtcdStore {
     /// another fleet under the prefix.
     pub async fn open(config: Config) -> Result<Self, OpenError> {
         let link = Link::new(config.settings.clone(), config.id)?;
-        let (dir, projection) = (config.data_dir.clone(), config.projection);
+        let dir = config.data_dir.clone();
+        let projection = config.projection;
         let replica = tokio::task::spawn_blocking(move || Replica::open(&dir, projection, HISTORY)).await;
         let replica = replica.map_err(StoreError::storage)??;
         let (reads, queue) = read::queue();
@@ -131,7 +132,8 @@ impl EtcdStore {
 
     /// Removes a hub permanently: it loses any leadership and cannot register again.
     pub async fn remove_member(&self, id: u64) -> Result<(), StoreError> {
-        let (keys, leader) = (&self.inner.keys, self.inner.meta.borrow().leader);
+        let keys = &self.inner.keys;
+        let leader = self.inner.meta.borrow().leader;
         let success = vec![put(keys.removed(id), "", 0), delete(keys.hub(id))];
         let request = Write::new(Vec::new(), success);
         self.inner.write(request, self.inner.deadline()).await?;

@@ -18,13 +18,15 @@ async fn keeps_the_contract(store: EtcdStore) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_suite_passes_on_one_member() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     keeps_the_contract(open(&etcd, 1, dir.path()).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_suite_passes_with_mutual_tls() {
-    let (etcd, dir) = (Etcd::start(3, true), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(3, true);
+    let dir = tempfile::tempdir().unwrap();
     let nobody = Settings { identity: None, ..settings(&etcd) };
     etcd.wait();
     let refused = EtcdStore::open(common_with(nobody, dir.path(), 3)).await.err();
@@ -58,7 +60,8 @@ fn ask_for_users(etcd: &Etcd) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
-    let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     ask_for_users(&etcd);
     let user = |name: &str, password: &str| Settings {
         user: Some((name.to_owned(), password.to_owned().into())),
@@ -88,7 +91,8 @@ async fn the_contract_suite_passes_as_a_user_limited_to_the_prefix() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_suite_passes_with_certificate_authentication() {
-    let (etcd, dir) = (Etcd::start(1, true), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, true);
+    let dir = tempfile::tempdir().unwrap();
     etcd.wait();
     for arguments in ["user add root:root-password", "user grant-role root root"] {
         etcd.ctl(&arguments.split(' ').collect::<Vec<_>>()).unwrap();
@@ -104,7 +108,8 @@ async fn the_contract_suite_passes_with_certificate_authentication() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_suite_passes_on_a_second_hub_in_a_shared_etcd() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let first = open(&etcd, 1, dir.path()).await;
     let second = open(&etcd, 2, dir.path()).await;
     let mut other = config(Settings { prefix: "/other/".into(), ..settings(&etcd) }, 1, &dir.path().join("other"));

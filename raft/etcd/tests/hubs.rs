@@ -15,7 +15,8 @@ use crate::common::{LIMIT, config, led_by, open, put, settings, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_hub_leads_and_another_takes_over_when_it_stops() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let one = open(&etcd, 1, dir.path()).await;
     let term = led_by(&one, 1).await;
     assert!(one.leadership().borrow().is_self);
@@ -35,7 +36,8 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
     assert!(one.members().iter().all(|member| member.id != 3));
     // It transfers leadership and keeps running.
     assert!(one.hand_over(Duration::from_secs(20)).await);
-    let (term, before) = (led_by(&one, 2).await, term);
+    let before = term;
+    let term = led_by(&one, 2).await;
     assert!(term > before && !one.leadership().borrow().is_self);
     led_by(&two, 2).await;
     assert!(two.hand_over(Duration::from_secs(20)).await);
@@ -59,13 +61,16 @@ async fn one_hub_leads_and_another_takes_over_when_it_stops() {
 // Promise: hubs/etcd-leader
 #[tokio::test]
 async fn a_hub_that_is_cut_off_stops_leading_before_another_leads() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
-    let (listener, member) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), etcd.address(0));
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let member = etcd.address(0);
     let proxied = Settings { endpoints: vec![format!("http://{}", listener.local_addr().unwrap())], ..settings(&etcd) };
     let (cut, is_cut) = tokio::sync::watch::channel(false);
     tokio::spawn(async move {
         loop {
-            let (mut hub, mut is_cut) = (listener.accept().await.unwrap().0, is_cut.clone());
+            let mut hub = listener.accept().await.unwrap().0;
+            let mut is_cut = is_cut.clone();
             let mut etcd = TcpStream::connect(&member).await.unwrap();
             tokio::spawn(async move {
                 tokio::select! {
@@ -97,7 +102,8 @@ async fn a_hub_that_is_cut_off_stops_leading_before_another_leads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hub_without_etcd_stops_leading_and_leads_again_when_it_is_back() {
-    let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let store = open(&etcd, 1, dir.path()).await;
     led_by(&store, 1).await;
     etcd.kill(0);
@@ -131,7 +137,8 @@ async fn pause(etcd: &Etcd) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_is_not_sent_on_a_connection_that_etcd_never_answered() {
-    let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     etcd.wait();
     let mut config = config(settings(&etcd), 1, dir.path());
     config.request = Duration::from_secs(5);
@@ -149,14 +156,16 @@ async fn a_write_is_not_sent_on_a_connection_that_etcd_never_answered() {
 /// A proxy through which the first member reports version 3.4.x. Returns its address and that version.
 async fn as_old_member(etcd: &Etcd) -> (String, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (member, real) = (etcd.address(0), etcd.version());
+    let member = etcd.address(0);
+    let real = etcd.version();
     let shown = (listener.local_addr().unwrap().to_string(), format!("3.4{}", &real[3..]));
     tokio::spawn(async move {
         loop {
             let (mut from_hub, mut to_hub) = listener.accept().await.unwrap().0.into_split();
             let (mut from_etcd, mut to_etcd) = TcpStream::connect(&member).await.unwrap().into_split();
             tokio::spawn(async move { tokio::io::copy(&mut from_hub, &mut to_etcd).await });
-            let (real, mut data) = (real.clone(), vec![0; 1 << 16]);
+            let real = real.clone();
+            let mut data = vec![0; 1 << 16];
             tokio::spawn(async move {
                 while let Ok(count @ 1..) = from_etcd.read(&mut data).await {
                     if let Some(at) = data[..count].windows(real.len()).position(|text| text == real.as_bytes()) {
@@ -174,7 +183,8 @@ async fn as_old_member(etcd: &Etcd) -> (String, String) {
 // Promise: hubs/etcd-version
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     etcd.wait();
     let (address, version) = as_old_member(&etcd).await;
     let old = Settings { endpoints: vec![format!("http://{address}")], ..settings(&etcd) };
@@ -191,7 +201,8 @@ async fn an_old_member_is_refused_by_name_and_a_newer_one_is_used() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
-    let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(
         EtcdStore::open({
             let mut config = config(settings(&etcd), 1, dir.path());
@@ -226,7 +237,8 @@ async fn a_write_with_a_lost_response_is_unknown_and_not_retried() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
-    let (mut etcd, dir) = (Etcd::start(3, true), tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start(3, true);
+    let dir = tempfile::tempdir().unwrap();
     etcd.wait();
     let one = open(&etcd, 1, dir.path()).await;
     let two = open(&etcd, 2, dir.path()).await;
@@ -274,7 +286,8 @@ async fn watches_miss_nothing_while_members_of_etcd_are_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hub_resyncs_after_etcd_compacted_what_it_missed() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let one = open(&etcd, 1, dir.path()).await;
     for number in 0..30 {
         put(&one, &format!("/a/{number}"), "old").await;
@@ -300,7 +313,8 @@ async fn a_hub_resyncs_after_etcd_compacted_what_it_missed() {
 /// The watch can apply a later write before etcd's response to a read is handled.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_that_overtake_a_read_are_not_mistaken_for_a_rollback() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let store = open(&etcd, 1, dir.path()).await;
     led_by(&store, 1).await;
     let mut writers = tokio::task::JoinSet::new();
@@ -321,7 +335,8 @@ async fn writes_that_overtake_a_read_are_not_mistaken_for_a_rollback() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolled_back_etcd_is_not_followed() {
-    let (mut etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let mut etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let store = open(&etcd, 1, dir.path()).await;
     for number in 0..10 {
         put(&store, "/a", &number.to_string()).await;
@@ -343,7 +358,8 @@ async fn a_rolled_back_etcd_is_not_followed() {
 // Promise: hubs/etcd-prefix
 #[tokio::test(flavor = "multi_thread")]
 async fn fleets_can_share_an_etcd_but_not_a_prefix() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let lost = EtcdStore::open(config(settings(&etcd), 2, dir.path())).await.err();
     assert!(matches!(lost, Some(OpenError::Missing { .. })), "{lost:?}");
     let one = open(&etcd, 1, dir.path()).await;
@@ -363,7 +379,8 @@ async fn fleets_can_share_an_etcd_but_not_a_prefix() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_writes_are_refused_with_a_definite_error() {
-    let (etcd, dir) = (Etcd::start(1, false), tempfile::tempdir().unwrap());
+    let etcd = Etcd::start(1, false);
+    let dir = tempfile::tempdir().unwrap();
     let store = open(&etcd, 1, dir.path()).await;
     let large = Txn::create("/large", vec![0; 1800 << 10]);
     let refused = store.txn(large).await;

@@ -38,7 +38,8 @@ fn lower_bound(bucket: usize) -> u64 {
     if bucket < FINE {
         return bucket as u64;
     }
-    let (power, fine) = ((bucket - FINE) / FINE, (bucket - FINE) % FINE);
+    let power = (bucket - FINE) / FINE;
+    let fine = (bucket - FINE) % FINE;
     ((FINE + fine) as u64) << power
 }
 

@@ -138,7 +138,8 @@ async fn a_torn_write_is_dropped_if_unacknowledged_and_detected_if_acknowledged(
     let before = image(&path);
     append(&mut log, entries[3..].to_vec()).await.unwrap();
     let after = image(&path);
-    let (start, end) = (before[1].1.len(), after[1].1.len());
+    let start = before[1].1.len();
+    let end = after[1].1.len();
     assert!(end > start, "the write-ahead log has grown");
     let torn = |length: usize, counter: &(&'static str, Vec<u8>)| {
         let log = ("db-wal", after[1].1[..length].to_vec());

@@ -91,7 +91,8 @@ impl Oracle {
     }
 
     fn events(&self, revision: u64) -> Vec<Event> {
-        let (old, new) = (&self.states[revision as usize - 1], &self.states[revision as usize]);
+        let old = &self.states[revision as usize - 1];
+        let new = &self.states[revision as usize];
         let keys: std::collections::BTreeSet<&String> = old.keys().chain(new.keys()).collect();
         keys.into_iter()
             .filter(|key| old.get(*key) != new.get(*key))

@@ -108,7 +108,8 @@ pub async fn within<T, F: Future<Output = Option<T>>>(what: &str, mut ask: impl 
 /// Election timeouts that outlast a stalled process, for tests in which the leader must not change by itself. The first
 /// election does not wait for them.
 pub fn steady(config: &mut Config) {
-    (config.timings.election_min, config.timings.election_max) = (Duration::from_secs(20), Duration::from_secs(25));
+    config.timings.election_min = Duration::from_secs(20);
+    config.timings.election_max = Duration::from_secs(25);
 }
 
 /// A running cluster of `count` nodes.

@@ -47,8 +47,11 @@ impl Agent {
     /// Starts the agent as instance `process` on the data in `dir`.
     pub fn start(&mut self, dir: &Path, process: &str, runtime: &Handle, shared: &Arc<SharedState>) {
         self.started = Started::default();
-        let (started, promises, shared) = (Arc::clone(&self.started), Arc::clone(&self.promises), Arc::clone(shared));
-        let (dir, process) = (dir.to_owned(), process.to_owned());
+        let started = Arc::clone(&self.started);
+        let promises = Arc::clone(&self.promises);
+        let shared = Arc::clone(shared);
+        let dir = dir.to_owned();
+        let process = process.to_owned();
         runtime.spawn(async move {
             let opened = open(&dir, process).map_err(|error| format!("{error:#}"));
             let ledger = opened.as_ref().map(|opened| opened.ledger.clone()).map_err(Clone::clone);

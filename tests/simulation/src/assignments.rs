@@ -101,7 +101,8 @@ impl Assigner {
 
     /// Reads the current assignments and updates the checker's expectations.
     async fn read(&self, serving_node: &ServingNode) -> Option<BTreeMap<String, (Revision, u64)>> {
-        let (store, cluster) = (serving_node.store.clone(), self.cluster.clone());
+        let store = serving_node.store.clone();
+        let cluster = self.cluster.clone();
         let reading = async move {
             let secret = store.get(&secret_key(&cluster), Consistency::Linearizable).await?;
             let prefix = assignments_prefix(&cluster);
@@ -182,7 +183,8 @@ impl Assigner {
 
     async fn change_secret(&self, serving_node: &ServingNode) -> Option<()> {
         let mut secret = Secret::default();
-        (secret.metadata.namespace, secret.metadata.name) = (self.cluster.clone(), SECRET.0.to_owned());
+        secret.metadata.namespace = self.cluster.clone();
+        secret.metadata.name = SECRET.0.to_owned();
         secret.data.insert(SECRET.1.to_owned(), STANDARD.encode(self.shared.value().to_string()));
         let key = secret_key(&self.cluster);
         let plain = serde_json::to_vec(&secret).expect("a Secret serializes to JSON");

@@ -173,7 +173,8 @@ impl Client {
 
     async fn read(&mut self, serving_node: &ServingNode, key: &str) -> bool {
         let called = self.shared.moment();
-        let (store, asked) = (serving_node.store.clone(), key.to_owned());
+        let store = serving_node.store.clone();
+        let asked = key.to_owned();
         let answer = ask(serving_node, async move { store.get(&asked, Consistency::Linearizable).await }).await;
         match answer {
             Some(Ok(found)) => {
@@ -243,7 +244,8 @@ pub async fn watch(shared: Arc<SharedState>) {
             records.watched.push(Watched { from: at, upto: at, notifications: Vec::new() });
             records.watched.len() - 1
         };
-        let (telling, store) = (Arc::clone(&shared), serving_node.store.clone());
+        let telling = Arc::clone(&shared);
+        let store = serving_node.store.clone();
         // The watch ends when its node dies, or after a random time, and resumes elsewhere.
         let limit = Duration::from_millis(200 + shared.below(8000));
         let running = serving_node.runtime.spawn(tokio::time::timeout(limit, follow(telling, store, watched)));

@@ -113,7 +113,8 @@ fn simulate(runner: &Runner, arguments: &Seeds) -> bool {
         end.filter(|end| Instant::now() < *end).map(|_| options(fresh))
     };
     let mut totals: BTreeMap<String, u64> = BTreeMap::new();
-    let (mut seeds, mut failed) = (0_u64, Vec::new());
+    let mut seeds = 0_u64;
+    let mut failed = Vec::new();
     runner.run_all(next, |options, report| {
         seeds += 1;
         for (name, number) in &report.figures {
@@ -152,7 +153,8 @@ fn show(runner: &Runner, options: Options, report: &Report) {
 fn find(runner: &Runner, bug: Bug, max: u64, seconds: u64) -> bool {
     let started = Instant::now();
     let mut seeds = (1..=max).map(|seed| Options { seed, seconds, bug: Some(bug) });
-    let (mut tried, mut found) = (0, None);
+    let mut tried = 0;
+    let mut found = None;
     runner.run_all(
         move || seeds.next(),
         |options, report| {

@@ -117,7 +117,8 @@ impl World {
         };
         self.cut_off(serving_node.node, true, true);
         for _ in 0..self.random.below(200) {
-            let (store, value) = (serving_node.store.clone(), self.shared.value().to_string().into_bytes());
+            let store = serving_node.store.clone();
+            let value = self.shared.value().to_string().into_bytes();
             let put = Op::Put { key: "alone".into(), value };
             serving_node.runtime.spawn(async move { store.txn(Txn { ops: vec![put], ..Txn::default() }).await });
         }

@@ -27,7 +27,8 @@ pub struct Host {
 impl Host {
     /// Starts the hub. Its startup continues as virtual time advances.
     pub fn start(&mut self, id: u64, mut config: HubConfig, runtime: &Handle, network: &Network) {
-        (self.started, self.is_serving) = (Started::default(), false);
+        self.started = Started::default();
+        self.is_serving = false;
         network.power_on(id);
         config.listener = Some(Listener::Simulated(Box::new(network.accept(id))));
         let started = Arc::clone(&self.started);

@@ -96,7 +96,8 @@ impl Invariants {
                 if *revision < log.revision {
                     return Err(format!("revision regressed: node {node}, {} to {revision}", log.revision));
                 }
-                (log.applied, log.revision) = (Some(at.index), *revision);
+                log.applied = Some(at.index);
+                log.revision = *revision;
                 let under = log.vote.map_or((at.term, at.node), |vote| (vote.term, vote.node));
                 let outcome = Outcome { at: *at, revision: *revision, digest: *digest, under };
                 let first = self.outcomes.entry(at.index).or_insert(outcome);
@@ -150,7 +151,8 @@ impl Invariants {
 
     fn positioned(&mut self, node: u64, applied: Option<At>, revision: u64) -> Verdict {
         let log = self.logs.entry(node).or_default();
-        (log.applied, log.revision) = (applied.map(|at| at.index), revision);
+        log.applied = applied.map(|at| at.index);
+        log.revision = revision;
         let Some(at) = applied else { return Ok(()) };
         match self.outcomes.get(&at.index) {
             None => Err(format!("the catalog of node {node} is at {at:?}, which no node applied")),

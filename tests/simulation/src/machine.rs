@@ -61,7 +61,8 @@ impl Machine {
     pub fn start(&mut self) -> Handle {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
         let handle = runtime.handle().clone();
-        (self.runtime, self.disk_fault_injected) = (Some(runtime), false);
+        self.runtime = Some(runtime);
+        self.disk_fault_injected = false;
         handle
     }
 
@@ -69,7 +70,8 @@ impl Machine {
     pub fn stop(&mut self, left: PathBuf) {
         self.runtime = None;
         let _ = std::fs::remove_dir_all(&self.dir);
-        (self.dir, self.asleep_until) = (left, 0);
+        self.dir = left;
+        self.asleep_until = 0;
     }
 
     pub fn handle(&self) -> Option<Handle> {

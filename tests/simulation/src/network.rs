@@ -197,9 +197,12 @@ impl Network {
         inner.now = now;
         for stream in &inner.streams {
             let mut stream = stream.locked();
-            let (ends, forgotten, mut refused) = (stream.ends, stream.forgotten, false);
+            let ends = stream.ends;
+            let forgotten = stream.forgotten;
+            let mut refused = false;
             for (from, direction) in stream.directions.iter_mut().enumerate() {
-                let (from, to) = (ends[from], ends[1 - from]);
+                let to = ends[1 - from];
+                let from = ends[from];
                 if inner.blocked.contains(&(from, to)) || inner.silent.contains(&from) || inner.silent.contains(&to) {
                     if direction.in_flight.front().is_some_and(|(due, _)| *due == now) {
                         inner.figures.count("messages stopped");
@@ -239,7 +242,8 @@ impl Network {
 
     /// Connects `from` to an address.
     pub fn dial(&self, from: u64, address: &str) -> Connecting {
-        let (network, to) = (self.clone(), named(address));
+        let network = self.clone();
+        let to = named(address);
         Box::pin(async move {
             let to = to.ok_or(io::ErrorKind::AddrNotAvailable)?;
             Ok(Box::new(network.connect(from, to).await?) as Carried)
@@ -403,7 +407,8 @@ impl Network {
                 Duration::ZERO
             }
         };
-        let (before, after) = (late(), late());
+        let before = late();
+        let after = late();
         let lost = match inner.random.below(1000) {
             roll if roll >= inner.calls.lost => Lost::Nothing,
             roll if roll % 2 == 0 => Lost::Call,

@@ -61,7 +61,8 @@ impl Promises {
         let cluster = &self.cluster;
         let upto = |known: &BTreeMap<String, u64>, id: &str| known.get(id).copied().unwrap_or(0);
         for Assignment { id, generation, work, unassigned, .. } in ledger {
-            let (before, forgotten) = (upto(&self.held, id), upto(&self.forgotten, id));
+            let before = upto(&self.held, id);
+            let forgotten = upto(&self.forgotten, id);
             if work.dataset().namespace != *cluster {
                 return Err(format!("the agent of {cluster} holds {id}, which belongs to another cluster"));
             }

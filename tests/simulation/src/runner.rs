@@ -114,7 +114,8 @@ impl Runner {
             }
             std::thread::sleep(Duration::from_millis(5));
         };
-        let (text, errors) = (text.join().unwrap_or_default(), errors.join().unwrap_or_default());
+        let text = text.join().unwrap_or_default();
+        let errors = errors.join().unwrap_or_default();
         let (before, last) = text.trim_end().rsplit_once('\n').unwrap_or(("", text.trim_end()));
         let mut report = serde_json::from_str(last).unwrap_or_else(|_| Report {
             seed: options.seed,
@@ -137,7 +138,9 @@ impl Runner {
         next: impl FnMut() -> Option<Options> + Send,
         each: impl FnMut(Options, Report) -> bool + Send,
     ) {
-        let (next, each, enough) = (Mutex::new(next), Mutex::new(each), AtomicBool::new(false));
+        let next = Mutex::new(next);
+        let each = Mutex::new(each);
+        let enough = AtomicBool::new(false);
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         std::thread::scope(|scope| {
             for _ in 0..cores {

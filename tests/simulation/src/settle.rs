@@ -115,7 +115,8 @@ impl World {
         }
         let mut running: Vec<JoinHandle<bool>> = Vec::new();
         for serving_node in &serving_nodes {
-            let (store, node) = (serving_node.store.clone(), serving_node.node);
+            let store = serving_node.store.clone();
+            let node = serving_node.node;
             running.push(serving_node.runtime.spawn(async move {
                 let put = Op::Put { key: format!("end/{node}"), value: b"here".to_vec() };
                 store.txn(Txn { compares: vec![], ops: vec![put], audit: vec![] }).await.is_ok()

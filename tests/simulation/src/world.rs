@@ -167,7 +167,8 @@ pub fn run(options: Options, disk: Disk) -> Outcome {
     let mut random = Random::of_run(options.seed);
     let plan = Plan::new(&mut random, options.seconds);
     let mut fork = |salt: u64| Random::new(random.below(1 << 31) << 31 | random.below(1 << 31) ^ salt);
-    let (figures, trace) = (Figures::default(), Trace::default());
+    let figures = Figures::default();
+    let trace = Trace::default();
     let shared = Arc::new(SharedState::new(fork(1), trace.clone(), figures.clone()));
     let network = Network::new(fork(3), plan.slowest, figures.clone());
     let within = Rc::new(Within {
@@ -306,7 +307,8 @@ impl World {
             self.fleet.join(&self.machines[&id].dir, &cluster, hubs.clone());
             self.start(id);
             self.clients.spawn(stored::watch(Arc::clone(&self.shared), Arc::clone(&promises)));
-            let (shared, vault) = (Arc::clone(&self.shared), Arc::clone(&self.fleet.vault));
+            let shared = Arc::clone(&self.shared);
+            let vault = Arc::clone(&self.fleet.vault);
             // One cluster changes often; the others may be idle for long before the run ends.
             let slowest = if id == AGENTS { 700 } else { 300 + self.random.below(8000) };
             self.clients.spawn(Assigner { slowest, shared, vault, cluster, promises, known: None }.run());
@@ -399,7 +401,8 @@ impl World {
             }
         }
         for (id, host) in &mut self.hosts {
-            let (id, machine) = (*id, &self.machines[id]);
+            let machine = &self.machines[id];
+            let id = *id;
             let (Some(runtime), Some(started)) = (machine.handle(), host.hub()) else { continue };
             let (store, objects) = match started {
                 Ok(hub) => hub,

@@ -25,7 +25,8 @@ fn options(seed: u64) -> Options {
 
 #[test]
 fn a_seed_replays_exactly() {
-    let (runner, seed) = (runner(), 3);
+    let runner = runner();
+    let seed = 3;
     let run = || runner.run(options(seed), true);
     let (first, second) = std::thread::scope(|scope| {
         let second = scope.spawn(run);
@@ -89,7 +90,8 @@ impl Tally {
 
 #[test]
 fn fixed_seeds_violate_no_invariant() {
-    let (runner, mut tally) = (runner(), Tally::default());
+    let runner = runner();
+    let mut tally = Tally::default();
     // As many as CI has time for; `just simulate` runs more.
     let mut seeds = 3..=6;
     runner.run_all(

@@ -29,7 +29,8 @@ fn export_kubeconfig(from: &Path, to: &Path) -> Result<()> {
 fn main() -> Result<()> {
     let Arguments { output } = Arguments::parse();
     std::fs::create_dir_all(&output).with_context(|| format!("making {}", output.display()))?;
-    let (cluster, hub) = (output.join("kubeconfig"), output.join("hub-kubeconfig"));
+    let cluster = output.join("kubeconfig");
+    let hub = output.join("hub-kubeconfig");
     eprintln!("starting a cluster, a node and a hub, and installing an agent; this takes about a minute");
     let bed = Installation::prepare();
     export_kubeconfig(&bed.cluster.kubeconfig, &cluster)?;

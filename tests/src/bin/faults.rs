@@ -82,7 +82,8 @@ fn main() -> Result<ExitCode> {
     let names = names()?;
     ensure!(!names.is_empty(), "no hub fault-injection tests were found");
     let seeds: Vec<Option<u64>> = if seeds.is_empty() { vec![None] } else { seeds.into_iter().map(Some).collect() };
-    let (mut all, mut good) = (Vec::new(), true);
+    let mut all = Vec::new();
+    let mut good = true;
     for seed in seeds {
         let (lines, passed) = run(seed, &names)?;
         all.extend(lines);

@@ -172,8 +172,11 @@ impl Cluster {
     fn run_api_server(&mut self, more: &[(&str, &str)]) {
         let host = self.network.address(SERVERS);
         let port = API_PORT.to_string();
-        let (ca, certificate, key) = (self.file("ca.pem"), self.file("cert.pem"), self.file("key.pem"));
-        let (policy, audited) = (self.file("audit.json"), self.file("audit.log"));
+        let ca = self.file("ca.pem");
+        let certificate = self.file("cert.pem");
+        let key = self.file("key.pem");
+        let policy = self.file("audit.json");
+        let audited = self.file("audit.log");
         let flags: &[(&str, &str)] = &[
             ("etcd-servers", "http://127.0.0.1:2379"),
             ("bind-address", &host),
@@ -206,7 +209,9 @@ impl Cluster {
 
     fn run_controllers(&mut self) {
         let requests = REQUESTS_PER_SECOND.to_string();
-        let (kubeconfig, ca, key) = (self.file("controllers"), self.file("ca.pem"), self.file("key.pem"));
+        let kubeconfig = self.file("controllers");
+        let ca = self.file("ca.pem");
+        let key = self.file("key.pem");
         let flags: &[(&str, &str)] = &[
             ("kubeconfig", &kubeconfig),
             ("root-ca-file", &ca),
@@ -231,7 +236,8 @@ impl Cluster {
     #[track_caller]
     pub fn node(&mut self, name: &str) -> Node {
         let number = self.network.add();
-        let (address, pods) = (self.network.address(number), pods_of(number));
+        let address = self.network.address(number);
+        let pods = pods_of(number);
         for other in SERVERS..number {
             self.route(other, &format!("{pods}.0/24"), number);
             self.route(number, &format!("{}.0/24", pods_of(other)), other);
@@ -274,9 +280,11 @@ impl Cluster {
     #[track_caller]
     pub fn fake_nodes(&mut self, count: usize, zones: &[&str]) {
         if self.fake == 0 {
-            let (kubeconfig, config) = (self.file("kubeconfig"), self.file("kwok.json"));
+            let kubeconfig = self.file("kubeconfig");
+            let config = self.file("kwok.json");
             let options = json!({ "nodePlayStageParallelism": AT_A_TIME, "podPlayStageParallelism": AT_A_TIME });
-            let (version, kind) = ("config.kwok.x-k8s.io/v1alpha1", "KwokConfiguration");
+            let version = "config.kwok.x-k8s.io/v1alpha1";
+            let kind = "KwokConfiguration";
             let options = json!({ "apiVersion": version, "kind": kind, "options": options });
             std::fs::write(&config, options.to_string()).expect("failed to write a file");
             self.run_with(

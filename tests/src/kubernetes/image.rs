@@ -57,7 +57,8 @@ impl Image {
                            print(os.path.realpath(sys.executable), sysconfig.get_paths()['stdlib'], sep='\\n')";
         let output = succeed(Command::new(bed_bin("python-models")).args(["-c", where_it_is]));
         let (program, modules) = output.trim_end().split_once('\n').expect("Python should print two paths");
-        let (program, modules) = (Path::new(program), Path::new(modules));
+        let program = Path::new(program);
+        let modules = Path::new(modules);
         let image = Self::of(program);
         let root = image.root.path();
         symlink(program.file_name().expect("a program path has a file name"), root.join("bin/python3"))

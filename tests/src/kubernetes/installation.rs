@@ -25,7 +25,8 @@ pub fn load_fluvial(node: &Node, folder: &Path) -> PathBuf {
 #[track_caller]
 pub fn image_of(binary: &Path, name: &str, folder: &Path) -> PathBuf {
     // Strip debug symbols, which are most of the binary.
-    let (program, archive) = (folder.join("fluvial"), folder.join("image.tar"));
+    let program = folder.join("fluvial");
+    let archive = folder.join("image.tar");
     succeed(Command::new("strip").arg("-o").arg(&program).arg(binary));
     succeed(Command::new(&program).args(["member", "image", "--image", name]).arg(&archive));
     archive

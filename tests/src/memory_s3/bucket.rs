@@ -84,7 +84,8 @@ impl Object {
     }
 
     pub(super) fn read(&self, range: Range<usize>) -> Bytes {
-        let (mut pieces, mut offset) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut offset = 0;
         for part in &self.parts {
             let [start, end] = [range.start, range.end].map(|at| at.saturating_sub(offset).min(part.len()));
             pieces.extend((start < end).then(|| part.slice(start..end)));
@@ -103,7 +104,8 @@ pub(super) struct Generated {
 
 impl Generated {
     fn starting_at(&self, first: &str) -> impl Iterator<Item = (String, &Object)> + use<'_> {
-        let (mut low, mut high) = (0, self.count);
+        let mut low = 0;
+        let mut high = self.count;
         while low < high {
             let middle = low.midpoint(high);
             if (self.key)(middle).as_str() < first { low = middle + 1 } else { high = middle }

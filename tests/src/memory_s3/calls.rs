@@ -145,7 +145,8 @@ impl Store {
             ("DELETE", _, Some(id)) => self.uploads.remove(id).ok_or(NO_UPLOAD).and(empty(204)),
             ("POST", _, Some(id)) => {
                 let object = complete(self.uploads.get(id).ok_or(NO_UPLOAD)?, &body)?;
-                let (etag, checksum) = (&object.etag, verified(head, &object)?);
+                let etag = &object.etag;
+                let checksum = verified(head, &object)?;
                 let result = format!("<ETag>\"{etag}\"</ETag><ChecksumCRC64NVME>{checksum}</ChecksumCRC64NVME>");
                 self.uploads.remove(id);
                 self.bucket(bucket).objects.insert(key.to_owned(), object);

@@ -12,7 +12,8 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'
 /// The contents of a `ListBucketResult`.
 pub(super) fn page(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     let given = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
-    let (prefix, is_encoded) = (given("prefix").unwrap_or_default(), given("encoding-type").is_some());
+    let prefix = given("prefix").unwrap_or_default();
+    let is_encoded = given("encoding-type").is_some();
     let shown = |key: &str| match is_encoded {
         true => utf8_percent_encode(key, ENCODED).to_string(),
         false => key.replace('&', "&amp;").replace('<', "&lt;"),
@@ -29,9 +30,13 @@ pub(super) fn page(bucket: &Bucket, query: &BTreeMap<String, String>) -> String 
     let most = given("max-keys").and_then(|most| most.parse().ok()).unwrap_or(PAGE).min(PAGE);
 
     let mut objects = bucket.starting_at(prefix.max(&first));
-    let (mut xml, mut prefixes, mut last, mut count) = (String::new(), String::new(), String::new(), 0);
+    let mut xml = String::new();
+    let mut prefixes = String::new();
+    let mut last = String::new();
+    let mut count = 0;
     // Generated objects all have the same XML fields apart from the key, so the text is reused.
-    let (mut described, mut description) = (None, String::new());
+    let mut described = None;
+    let mut description = String::new();
     let is_truncated = loop {
         let Some((key, object)) = objects.next().filter(|(key, _)| key.starts_with(prefix)) else { break false };
         if count == most {
@@ -40,7 +45,8 @@ pub(super) fn page(bucket: &Bucket, query: &BTreeMap<String, String>) -> String 
         count += 1;
         if let Some(common) = common_prefix(&key) {
             prefixes.extend(["<CommonPrefixes><Prefix>", &shown(&common), "</Prefix></CommonPrefixes>"]);
-            (objects, last) = (bucket.starting_at(&after(&common)), common);
+            objects = bucket.starting_at(&after(&common));
+            last = common;
             continue;
         }
         if !described.replace(object).is_some_and(|before| std::ptr::eq(before, object)) {

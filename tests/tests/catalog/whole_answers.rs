@@ -9,7 +9,8 @@ use super::{answers, fleet};
 #[test]
 fn unchanged_files_keep_their_digests_and_a_search_counts_what_it_missed() {
     let up = fleet();
-    let (api, images) = (&up.api, up.folder().join("images"));
+    let api = &up.api;
+    let images = up.folder().join("images");
     let digests = "select path, digest from files where dataset = 'images' order by 1";
     let cat = Digest::of(b"cat");
     fs::write(images.join("new.jpg"), "new").unwrap();
@@ -29,7 +30,8 @@ fn unchanged_files_keep_their_digests_and_a_search_counts_what_it_missed() {
 #[test]
 fn directories_have_the_totals_of_their_subtrees() {
     let up = fleet();
-    let (api, images) = (&up.api, up.folder().join("images"));
+    let api = &up.api;
+    let images = up.folder().join("images");
     fs::create_dir_all(images.join("train/dogs/empty")).unwrap();
     fs::write(images.join("train/dogs/rex.jpg"), "woof!").unwrap();
     api.run("dataset rescan images");
@@ -47,7 +49,8 @@ fn directories_have_the_totals_of_their_subtrees() {
 #[test]
 fn usage_follows_a_rename() {
     let up = fleet();
-    let (api, opens) = (&up.api, "select dataset, sum(opens) from usage group by 1");
+    let api = &up.api;
+    let opens = "select dataset, sum(opens) from usage group by 1";
     api.run("dataset cat logs cat.jpg");
     answers(api, opens, "logs,1");
     // This read is reported only after the rename.
@@ -60,10 +63,8 @@ fn usage_follows_a_rename() {
 fn the_copy_of_a_deleted_dataset_counts_until_its_files_are_gone() {
     let up = fleet();
     let api = &up.api;
-    let (orphans, used) = (
-        "select namespace, dataset, state, bytes from copies where kind = 'orphan'",
-        "select used_bytes, orphaned_bytes from storages",
-    );
+    let orphans = "select namespace, dataset, state, bytes from copies where kind = 'orphan'";
+    let used = "select used_bytes, orphaned_bytes from storages";
     api.kubectl(&["patch", "storage", "disk", "--type=merge", "-p", r#"{"spec":{"checkEvery":"2s"}}"#]).unwrap();
     let copy = api.query("select uri from homes").unwrap()[0]["uri"].as_str().unwrap().replace("file://", "");
     api.kubectl(&["delete", "dataset", "images"]).unwrap();

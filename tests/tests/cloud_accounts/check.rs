@@ -30,7 +30,8 @@ fn check(api: &Api, name: &str) -> (bool, Value) {
 
 #[test]
 fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
-    let (Account { minio, home }, up) = (Account::new(), Up::start(1, &["a"]));
+    let Account { minio, home } = Account::new();
+    let up = Up::start(1, &["a"]);
     restricted_storage(&up.api, &minio, "whole", &[]);
     let (_, result) = check(&up.api, "whole");
     assert!(result["calls"].as_array().unwrap().iter().all(|call| call["outcome"] == "ok"), "{result:#}");
@@ -79,7 +80,8 @@ fn the_documented_policy_is_enough_and_each_missing_permission_is_named() {
 
 #[test]
 fn a_directory_and_an_azure_container_pass() {
-    let (up, azurite) = (Up::start(1, &["a"]), Azurite::start());
+    let up = Up::start(1, &["a"]);
+    let azurite = Azurite::start();
     let directory = up.folder().join("new/store");
     run(&up.api, &format!("storage create disk --cluster a --uri {}", directory.display()));
     let shown = run(&up.api, "storage check disk");

@@ -16,7 +16,8 @@ pub struct Account {
 impl Account {
     /// With the buckets `raw` and `archive`.
     pub fn new() -> Self {
-        let (minio, home) = (Minio::start(), tempfile::tempdir().unwrap());
+        let minio = Minio::start();
+        let home = tempfile::tempdir().unwrap();
         minio.create_bucket("raw");
         minio.create_bucket("archive");
         for key in ["photos/a", "photos/b", "payroll/a"] {

@@ -40,10 +40,8 @@ fn a_laptop_syncs_two_buckets_in_four_commands() {
 
     let options = format!("{AGENT} --option endpoint={}", account.minio.endpoint);
     run(&up.api, &format!("dataset create payroll --mount s3://raw/payroll {options} --wait"));
-    let (dataset, outside) = (
-        json!({ "name": "payroll", "namespace": "default" }),
-        json!({ "uri": "s3://archive/out", "options": { "credentials": "agent" } }),
-    );
+    let dataset = json!({ "name": "payroll", "namespace": "default" });
+    let outside = json!({ "uri": "s3://archive/out", "options": { "credentials": "agent" } });
     create(
         &up.api,
         "DataMigrate",
@@ -82,7 +80,8 @@ fn a_laptop_syncs_two_buckets_in_four_commands() {
 fn an_editor_gets_neither_the_identity_nor_a_signature() {
     let account = Account::new();
     let up = account.up(&["a"]);
-    let (admin, user) = (&up.api, &editor(&up.api, up.folder()));
+    let admin = &up.api;
+    let user = &editor(&up.api, up.folder());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let theirs = format!("http://{}", listener.local_addr().unwrap());
     run(admin, &format!("dataset create photos --mount s3://raw/photos {AGENT} --wait"));
@@ -130,12 +129,14 @@ fn an_editor_gets_neither_the_identity_nor_a_signature() {
 // Promise: security/withdrawal
 #[test]
 fn work_goes_where_the_identity_is_lent_until_it_is_withdrawn() {
-    let (account, mut fleet) = (Account::new(), Federation::start(1, &[]));
+    let account = Account::new();
+    let mut fleet = Federation::start(1, &[]);
     fleet.agent_environment = account.environment();
     fleet.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
     fleet.add_member("a");
     fleet.add_member("b");
-    let (admin, user) = (&fleet.api, &editor(&fleet.api, fleet.folder()));
+    let admin = &fleet.api;
+    let user = &editor(&fleet.api, fleet.folder());
     let register = format!("dataset create photos --mount s3://raw/photos {AGENT} --wait");
     let advice = refused(try_run(admin, &register), ADVICE);
     let grant =
@@ -187,7 +188,8 @@ fn writing_needs_a_grant_to_write() {
         json!([{ "mountPoint": "s3://raw/photos", "name": "m", "path": "/", "options": { "credentials": "agent" } }]);
     create(user, "Dataset", "photos", &json!({ "mounts": mounts, "accessModes": ["ReadWriteMany"] })).unwrap();
     user.wait_until("dataset", "photos", "/status/phase", |phase| phase == "Bound");
-    let (file, directory) = (up.folder().join("file"), up.folder().join("mount"));
+    let file = up.folder().join("file");
+    let directory = up.folder().join("mount");
     fs::write(&file, "c").unwrap();
     let upload = format!("dataset cp {} photos:c", file.display());
     run(user, &upload);

@@ -38,7 +38,8 @@ fn fleet() -> (TempDir, Up) {
 #[test]
 fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
     let (folder, up) = fleet();
-    let (home, user) = (folder.path().display(), &editor(&up.api, up.folder()));
+    let home = folder.path().display();
+    let user = &editor(&up.api, up.folder());
     let data_dir = up.api.kubeconfig.parent().unwrap();
     let closed =
         [folder.path().join(".aws"), data_dir.join("hub-1"), data_dir.join("members/a"), data_dir.join("kubeconfig")];
@@ -85,9 +86,11 @@ fn a_home_directory_is_read_and_written_except_for_the_agents_own_files() {
 #[test]
 fn an_editors_job_sees_no_keys_and_needs_a_grant_once_the_identity_is_lent() {
     let (home, up) = fleet();
-    let (admin, user) = (&up.api, &editor(&up.api, up.folder()));
+    let admin = &up.api;
+    let user = &editor(&up.api, up.folder());
     run(user, &format!("dataset create work --mount {}/work --wait", home.path().display()));
-    let (script, at) = (up.folder().join("script"), up.folder().join("seen"));
+    let script = up.folder().join("script");
+    let at = up.folder().join("seen");
     let files =
         [at.join("notes"), home.path().join(".aws/credentials"), home.path().join("token"), admin.kubeconfig.clone()];
     let is_readable = |file: &Path| format!("grep -qs . {} && printf y || printf n\n", file.display());

@@ -12,7 +12,8 @@ use super::fixture::{Account, run};
 fn a_writable_mount_and_backups_outlast_their_role_session() {
     let mut account = Account::new();
     let home = account.home.path().to_owned();
-    let (keys, password) = (home.join("keys.json"), home.join("password"));
+    let keys = home.join("keys.json");
+    let password = home.join("password");
     let publish_keys = |minio: &Minio, secret: &str| {
         let printed = json!({ "Version": 1, "AccessKeyId": minio.access_key, "SecretAccessKey": secret });
         fs::write(&keys, printed.to_string()).unwrap();
@@ -24,7 +25,8 @@ fn a_writable_mount_and_backups_outlast_their_role_session() {
     fs::write(&password, "a password").unwrap();
 
     let up = account.up(&["a"]);
-    let (api, agent) = (&up.api, "--option credentials=agent");
+    let api = &up.api;
+    let agent = "--option credentials=agent";
     run(api, "grant create write --cluster a -n default --uri s3://raw/photos --write");
     let mount =
         json!({ "mountPoint": "s3://raw/photos", "name": "m", "path": "/", "options": { "credentials": "agent" } });

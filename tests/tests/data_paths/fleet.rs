@@ -59,7 +59,8 @@ fn settled(api: &Api, path: &str, refusal: Option<&str>) -> Outcome {
     let started = Instant::now();
     wait_for(DEADLINE * 2, path, || -> Result<Outcome, String> {
         let status = serde_json::from_str::<Value>(&api.read(path)?).unwrap()["status"].take();
-        let (text, mut conditions) = (status.to_string(), status["conditions"].as_array().into_iter().flatten());
+        let text = status.to_string();
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
         if conditions.any(|it| it["type"] == "Ready" && it["status"] == "True") {
             return Ok(Ok(text));
         }
@@ -138,7 +139,8 @@ impl Fleet {
     pub fn attempt(&self, row: &Row, name: &str, value: &Value, refusal: Option<&str>) -> Outcome {
         let script = |text: &str| text.replace("$X", value.as_str().unwrap_or_default()).replace("$NAME", name);
         self.administer(&script(&row.given)).unwrap_or_else(|output| panic!("{name}: {output}"));
-        let (objects, mut status) = (row.objects(value), String::new());
+        let objects = row.objects(value);
+        let mut status = String::new();
         for (at, object) in objects.iter().enumerate() {
             let text = self.fill_in(&object.to_string()).replace("$NAME", name);
             let mut object: Value = serde_json::from_str(&text).unwrap();

@@ -23,7 +23,8 @@ fn engines_say_what_they_wait_for_and_serve_once_it_is_there() {
         let status = fleet.until(name, |status| status["engines"][0]["message"].to_string().contains(text));
         assert_ne!(status["phase"], "Bound", "{status}");
     };
-    let (port, folder) = (free_port(), fleet.federation.folder());
+    let port = free_port();
+    let folder = fleet.federation.folder();
     let volume = |name: &str, metaurl: String| {
         let options = json!({ "metaurl": metaurl, "storage": "file", "bucket": folder.join(name) });
         create(name, &writable(&mount("juicefs:///", &options, &[])), "JuiceFSRuntime", &json!({}));
@@ -35,7 +36,8 @@ fn engines_say_what_they_wait_for_and_serve_once_it_is_there() {
     let class = json!({ "runtimeClassName": "webdav", "options": { "gate": gate } });
     create("class", &json!({ "mounts": [s3_mount(&fleet.minio, "data/set")] }), "CacheRuntime", &class);
 
-    let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", free_port()));
+    let client = format!("http://127.0.0.1:{port}");
+    let peer = format!("http://127.0.0.1:{}", free_port());
     let mut etcd = Command::new(bed_bin("etcd"));
     etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client, "--listen-peer-urls", &peer]);
     let _etcd = Process::start(etcd.arg("--data-dir").arg(folder.join("etcd")), &folder.join("etcd.log"));

@@ -49,7 +49,8 @@ pub fn local_volume(fleet: &Fleet, name: &str, metaurl: &str) -> Value {
 impl Fleet {
     /// Starts these agents: clusters, and the node `n1` of cluster `a`.
     pub fn start(agents: &[&'static str]) -> Self {
-        let (mut federation, minio) = (Federation::start(1, &[]), Minio::start());
+        let mut federation = Federation::start(1, &[]);
+        let minio = Minio::start();
         let class = format!("--engine={}", repo_root().join("tests/tests/engines/class.yaml").display());
         federation.node_arguments = [engines::agent_arguments(), vec![class]].concat();
         federation.member_arguments = [&federation.node_arguments[..], &["--listen=127.0.0.1:0".to_owned()]].concat();

@@ -27,7 +27,8 @@ fn readers_bypass_the_mount_process_beside_writers_and_across_restarts() {
     let dataset = local_volume(&fleet, "volume", &format!("sqlite3://{}/meta.db", folder.display()));
     fleet.serve("volume", &dataset, "JuiceFSRuntime", &json!({}));
     let mounted = fleet.mount("volume", "a");
-    let (file, contents) = (mounted.directory.join("file"), tree::bytes(1, SIZE));
+    let file = mounted.directory.join("file");
+    let contents = tree::bytes(1, SIZE);
     let assert_bypassed = |file: &Path| {
         // The kernel releases the last writer's handle in the background.
         wait_for(DEADLINE, "a read by passthrough", || {
@@ -39,7 +40,8 @@ fn readers_bypass_the_mount_process_beside_writers_and_across_restarts() {
     fs::write(&file, &contents).unwrap();
     assert_bypassed(&file);
 
-    let (reader, mut word) = (File::open(&file).unwrap(), [0; 4]);
+    let reader = File::open(&file).unwrap();
+    let mut word = [0; 4];
     File::options().append(true).open(&file).unwrap().write_all(b"more").unwrap();
     reader.read_exact_at(&mut word, SIZE as u64).unwrap();
     assert_eq!(&word, b"more");

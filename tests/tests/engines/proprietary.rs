@@ -38,13 +38,16 @@ fn run(kind: &str, mount: &Value, property: &str) -> Result<String, String> {
         fs::write(image.path().join(name), text).unwrap();
         fs::set_permissions(image.path().join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
-    let (name, host, port) = ("n", "127.0.0.1", 20_000);
+    let name = "n";
+    let host = "127.0.0.1";
+    let port = 20_000;
     let topology =
         Topology { workers: vec![name.into()], master_host: host.into(), master_port: port, ..Topology::default() };
     let nodes = vec![NodeReport { node: name.into(), host: host.into(), port, ..NodeReport::default() }];
     let mut report = EngineReport { engine: engine.clone(), topology: Some(topology), nodes, problem: None };
     report.update_worker_addresses();
-    let (topology, secrets) = (&report.topology.unwrap(), &BTreeMap::new());
+    let topology = &report.topology.unwrap();
+    let secrets = &BTreeMap::new();
     let node = Node {
         name,
         host,

@@ -25,7 +25,8 @@ fn folder(uri: &str) -> &Path {
 fn deletion_reports_or_removes_copies_and_a_recreated_storage_starts_empty() {
     let up = Up::start(1, &["a"]);
     let api = &up.api;
-    let (source, disk) = (up.folder().join("source"), up.folder().join("disk"));
+    let source = up.folder().join("source");
+    let disk = up.folder().join("disk");
     tree::make(&source, 1, 5, 100);
     let fluvial = |line: &str| stderr(api.command().args(line.split(' ')));
     let kubectl = |line: &str| {

@@ -54,8 +54,10 @@ fn wait_for_metrics(scrape: impl Fn() -> Result<String, String>, families: &[Fam
 #[test]
 fn hubs_and_agents_serve_metrics_to_authorized_callers() {
     let mut federation = Federation::start(1, &[]);
-    let (api, folder) = (federation.api.clone(), federation.folder().to_owned());
-    let (address, token_file) = (format!("127.0.0.1:{}", free_port()), folder.join("token"));
+    let api = federation.api.clone();
+    let folder = federation.folder().to_owned();
+    let address = format!("127.0.0.1:{}", free_port());
+    let token_file = folder.join("token");
     fs::write(&token_file, "first\n").unwrap();
     federation.member_arguments =
         vec![format!("--metrics-listen={address}"), format!("--metrics-token-file={}", token_file.display())];

@@ -13,7 +13,8 @@ use super::fixture::{broken, condition, healthy, piped, start};
 #[test]
 fn flux_applies_waits_undoes_edits_and_prunes() {
     let up = start();
-    let (api, all) = (&up.api, healthy(&up));
+    let api = &up.api;
+    let all = healthy(&up);
     let flux = |manifests: &str| {
         let mut flux = Command::new(bed_bin("flux-apply"));
         flux.current_dir(up.folder()).env("KUBECONFIG", &api.kubeconfig).arg("-timeout=120s");
@@ -87,7 +88,8 @@ resource "kubernetes_role_binding_v1" "readers" {
 #[test]
 fn opentofu_creates_waits_finds_no_drift_and_destroys() {
     let up = start();
-    let (api, folder) = (&up.api, up.folder());
+    let api = &up.api;
+    let folder = up.folder();
     let provider = fs::canonicalize(bed_bin("terraform-provider-kubernetes")).unwrap();
     let overrides = format!("dev_overrides {{ \"hashicorp/kubernetes\" = {:?} }}", provider.parent().unwrap());
     fs::write(folder.join("tofurc"), format!("provider_installation {{\n{overrides}\n}}")).unwrap();
@@ -102,7 +104,8 @@ fn opentofu_creates_waits_finds_no_drift_and_destroys() {
     // A type can be made of every kind's schema.
     let plans = KINDS.iter().map(|kind| &kind.info).filter(|info| info.writers == Writers::Users).map(|info| {
         let namespace = if info.scope == Scope::Namespaced { ", namespace = \"default\"" } else { "" };
-        let (version, kind) = (info.api_version(), info.kind);
+        let version = info.api_version();
+        let kind = info.kind;
         let manifest =
             format!("{{ apiVersion = \"{version}\", kind = \"{kind}\", metadata = {{ name = \"x\"{namespace} }} }}");
         format!("resource \"kubernetes_manifest\" \"{kind}\" {{\n  manifest = {manifest}\n}}\n")

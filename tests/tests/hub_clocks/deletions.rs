@@ -39,7 +39,8 @@ fn fleet(environment: fn(&Clock) -> Vec<(String, String)>) -> (Federation, Clock
 
 /// Waits for two garbage collections, so that a whole one has run.
 fn until_collected(federation: &Federation, clock: &Clock) {
-    let (api, file) = (&federation.api, federation.folder().join("orphan.json"));
+    let api = &federation.api;
+    let file = federation.folder().join("orphan.json");
     let owner = json!({ "apiVersion": "v1", "kind": "Secret", "name": "gone", "uid": "gone" });
     let orphan =
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "orphan", "ownerReferences": [owner] } });
@@ -120,7 +121,8 @@ fn operations_of_commands_and_unowned_events_end_after_thirty_days() {
 #[test]
 fn a_watch_delivers_no_event_after_its_token_has_expired() {
     let (federation, clock) = fleet(Clock::environment);
-    let (api, ann) = (&federation.api, Api { kubeconfig: federation.folder().join("ann") });
+    let api = &federation.api;
+    let ann = Api { kubeconfig: federation.folder().join("ann") };
     api.run(&format!("user create ann --token --ttl 1h -f {}", ann.kubeconfig.display()));
     api.kubectl(&["create", "rolebinding", "ann", "--clusterrole=admin", "--user=ann"]).unwrap();
     api.kubectl(&["create", "secret", "generic", "earlier"]).unwrap();

@@ -19,7 +19,8 @@ const REMEDIES: [&str; 6] = ["copy this file", "new one join", "new id", "join a
 /// One file of each kind, by its path without digits. The contents of caches are not state, and are left out.
 fn kinds(root: &Path, directory: &Path, found: &mut BTreeMap<String, PathBuf>) {
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let (path, metadata) = (entry.path(), entry.metadata().unwrap());
+        let path = entry.path();
+        let metadata = entry.metadata().unwrap();
         let name = path.strip_prefix(root).unwrap().to_str().unwrap();
         if metadata.is_dir() && name != "cache" {
             kinds(root, &path, found);
@@ -36,7 +37,8 @@ fn flip(bytes: &mut [u8]) {
 
 /// Damages each kind of file in `directory` in both ways, and calls `check` with the file's name each time.
 fn for_each_damage(directory: &Path, expected: &[&str], mut check: impl FnMut(&str)) {
-    let (saved, mut files) = (directory.with_extension("saved"), BTreeMap::new());
+    let saved = directory.with_extension("saved");
+    let mut files = BTreeMap::new();
     copy(directory, &saved);
     kinds(directory, directory, &mut files);
     assert!(expected.iter().all(|name| files.contains_key(*name)), "{:?}", files.keys());
@@ -70,7 +72,8 @@ fn assert_names_file_and_remedy(log: &str, file: &str) {
 /// A hub and an agent, with a Secret and a dataset that is copied, cached and read.
 fn fleet() -> Federation {
     let federation = Federation::start(1, &["a"]);
-    let (api, source) = (&federation.api, federation.folder().join("source"));
+    let api = &federation.api;
+    let source = federation.folder().join("source");
     fs::create_dir(&source).unwrap();
     fs::write(source.join(NEEDLE), "contents").unwrap();
     api.kubectl(&["create", "secret", "generic", "keys", "--from-literal=a=b"]).unwrap();

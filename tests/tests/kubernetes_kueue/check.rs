@@ -17,7 +17,8 @@ fn until_cached(cluster: &Api, dataset: &str, part: &str) {
 
 /// A claim, and a volume for it with this source.
 fn claim(name: &str, source: (&str, Value)) -> [Value; 2] {
-    let (modes, size) = (["ReadOnlyMany"], json!({ "storage": "1Gi" }));
+    let modes = ["ReadOnlyMany"];
+    let size = json!({ "storage": "1Gi" });
     let volume = json!({ "accessModes": modes, "capacity": size, source.0: source.1 });
     let claim = json!({ "accessModes": modes, "resources": { "requests": size }, "volumeName": name });
     [("PersistentVolume", volume), ("PersistentVolumeClaim", claim)]
@@ -64,7 +65,9 @@ fn references_and_outputs(cluster: &Api, own: &Path) {
 }
 
 pub fn run(bed: &mut Bed) {
-    let (cluster, hub, none) = (&Api::clone(&bed.cluster), &bed.federation.api.clone(), &json!({}));
+    let cluster = &Api::clone(&bed.cluster);
+    let hub = &bed.federation.api.clone();
+    let none = &json!({});
     let writable = r#"--patch={"spec":{"accessModes":["ReadWriteMany"]}}"#;
     hub.kubectl(&["patch", "dataset", "outputs", "--type=merge", writable]).unwrap();
     create(cluster, &own_and_reference(&bed.federation.folder().join("own")));

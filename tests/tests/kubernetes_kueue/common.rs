@@ -69,7 +69,8 @@ pub fn kubeconfig_of(cluster: &Api, namespace: &str, account: &str, folder: &Pat
 
 /// Installs the chart with these values, and returns its arguments and the kubeconfig of its user on the hub.
 pub fn install_chart(cluster: &Api, federation: &Federation, values: &str) -> (Vec<String>, String) {
-    let (hub, kubeconfig) = (&federation.api, federation.folder().join("hub.kubeconfig").display().to_string());
+    let hub = &federation.api;
+    let kubeconfig = federation.folder().join("hub.kubeconfig").display().to_string();
     if !Path::new(&kubeconfig).exists() {
         hub.kubectl(&["apply", "--filename", &deployed("multicluster/hub-roles.yaml")]).unwrap();
         hub.fluvial(&["user", "create", "multicluster", "--file", &kubeconfig]).unwrap();
@@ -130,9 +131,11 @@ pub fn condition(kind: &str) -> Value {
 
 /// A Workload whose pod mounts these claims, each written `NAME` or `NAME/SUBPATH`.
 pub fn workload(name: &str, claims: &[&str], annotations: &Value) -> Value {
-    let (mut mounts, mut volumes) = (Vec::new(), Vec::new());
+    let mut mounts = Vec::new();
+    let mut volumes = Vec::new();
     for (number, claim) in claims.iter().enumerate() {
-        let ((claim, path), name) = (claim.split_once('/').unwrap_or((claim, "")), format!("v{number}"));
+        let (claim, path) = claim.split_once('/').unwrap_or((claim, ""));
+        let name = format!("v{number}");
         mounts.push(json!({ "name": name, "mountPath": format!("/{name}"), "subPath": path }));
         volumes.push(json!({ "name": name, "persistentVolumeClaim": { "claimName": claim } }));
     }

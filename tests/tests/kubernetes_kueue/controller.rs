@@ -31,7 +31,9 @@ impl Controller {
     fn start(cluster: &Cluster, check: &Value) -> Self {
         define(cluster, "kueue-crds");
         cluster.kubectl(&["create", "namespace", "kueue-system"]).unwrap();
-        let (folder, host, port) = (tempfile::tempdir().unwrap(), cluster.network.address(0), free_port());
+        let folder = tempfile::tempdir().unwrap();
+        let host = cluster.network.address(0);
+        let port = free_port();
         let identity = rcgen::generate_simple_self_signed([host.clone()]).unwrap();
         let certificates = folder.path().join("etc/kueue/metrics/certs");
         fs::create_dir_all(&certificates).unwrap();
@@ -124,12 +126,14 @@ fn jobs_wait_for_their_data_and_run_where_it_is() {
     // `warm` has a real node and an installed agent. `cold` has no node, and its agent runs beside it.
     let mut warm = Installation::prepare();
     warm.join_with("warm", &["--kueue"]).unwrap();
-    let (cold, manager) = (Cluster::start(), Cluster::start());
+    let cold = Cluster::start();
+    let manager = Cluster::start();
     cold.define_kinds();
     warm.federation.member_arguments =
         vec!["--platform=kubernetes".into(), format!("--cluster-kubeconfig={}", cold.kubeconfig.display())];
     warm.federation.add_member("cold");
-    let (hub, minio) = (warm.federation.api.clone(), Minio::start_at(&warm.cluster.network.address(0)));
+    let hub = warm.federation.api.clone();
+    let minio = Minio::start_at(&warm.cluster.network.address(0));
     for dataset in ["images", "texts", "sound-files"] {
         upload(&minio, &hub, dataset);
     }

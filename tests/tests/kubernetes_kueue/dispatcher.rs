@@ -14,7 +14,9 @@ fn until_nominated(cluster: &Api, name: &str, expected: &[&str]) -> Value {
 }
 
 pub fn run(bed: &mut Bed, values: &str) {
-    let (cluster, hub, none) = (&Api::clone(&bed.cluster), &bed.federation.api.clone(), &json!({}));
+    let cluster = &Api::clone(&bed.cluster);
+    let hub = &bed.federation.api.clone();
+    let none = &json!({});
     // `k` has cached everything, but is no active worker.
     hub.fluvial(&["placement", "create", "warm", "--dataset=images", "--cluster=warm", "--path=train", "--wait"])
         .unwrap();

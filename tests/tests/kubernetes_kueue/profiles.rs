@@ -35,7 +35,8 @@ fn foreign(namespace: &str, name: &str, labels: &Value) -> Value {
 }
 
 pub fn run(bed: &mut Bed) {
-    let (cluster, hub) = (&Api::clone(&bed.cluster), &bed.federation.api.clone());
+    let cluster = &Api::clone(&bed.cluster);
+    let hub = &bed.federation.api.clone();
     let until_logged = |bed: &Bed, text: &str| {
         wait_for(DEADLINE, text, || {
             if bed.federation.log("multicluster").contains(text) { Ok(()) } else { Err("not logged") }
@@ -60,7 +61,8 @@ pub fn run(bed: &mut Bed) {
     let labels = json!({ "team": "a", "x-k8s.io/cluster-manager": "fluvial" });
     until(cluster, &published("cold"), |profile| profile["metadata"]["labels"] == labels);
 
-    let (prod, dev) = (json!({ "env": "prod" }), json!({ "env": "dev" }));
+    let prod = json!({ "env": "prod" });
+    let dev = json!({ "env": "dev" });
     let profiles = [
         foreign("fleet", "taken", &dev),
         foreign("others", "warm", &prod),

@@ -16,12 +16,14 @@ fn until_status(bed: &Installation, (kind, name): (&str, &str), phase: &str, tex
 }
 
 pub fn of_claims(bed: &Installation) {
-    let (cluster, claimed) = (&bed.cluster, ("dataset", "claimed"));
+    let cluster = &bed.cluster;
+    let claimed = ("dataset", "claimed");
     let with = |spec: Value| cluster.apply(&dataset("claimed", json!({ "mountPoint": "pvc://disk" }), spec)).unwrap();
     with(json!({}));
     until_status(bed, claimed, "NotBound", &["SourceClaimMissing", r#"no claim \"disk\""#]);
 
-    let (mode, size) = (json!(["ReadWriteOnce"]), json!({ "storage": "1Gi" }));
+    let mode = json!(["ReadWriteOnce"]);
+    let size = json!({ "storage": "1Gi" });
     let claim = json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": { "name": "disk" },
         "spec": { "accessModes": mode, "resources": { "requests": size }, "storageClassName": "" },

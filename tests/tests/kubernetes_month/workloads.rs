@@ -80,7 +80,8 @@ impl<'a> Workloads<'a> {
 
     /// The Datasets reach their store by the name of a Service, as they would a store in the cluster.
     fn create_datasets(&self) {
-        let (cluster, store) = (&self.bed.cluster, self.store);
+        let cluster = &self.bed.cluster;
+        let store = self.store;
         let (host, port) = store.endpoint.trim_start_matches("http://").split_once(':').unwrap();
         let port = json!([{ "port": port.parse::<u16>().unwrap() }]);
         let metadata = json!({ "name": "store", "labels": { "kubernetes.io/service-name": "store" } });
@@ -136,7 +137,8 @@ impl<'a> Workloads<'a> {
 
     /// Adds a reader that is replaced when its node is drained.
     pub fn add_a_deployment(&mut self) {
-        let (mut spec, labels) = (reader("moving")["spec"].take(), json!({ "app": "moving" }));
+        let mut spec = reader("moving")["spec"].take();
+        let labels = json!({ "app": "moving" });
         spec["restartPolicy"] = "Always".into();
         let deployment = json!({
             "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "moving" },

@@ -41,7 +41,8 @@ fn rules_and_dashboards_name_only_metrics_and_labels_that_exist() {
     let promtool = bed_bin("prometheus").canonicalize().unwrap().with_file_name("promtool");
     let checked = Command::new(promtool).args(["check", "rules", &deployed("monitoring/alerts.yaml")]).output();
     assert!(stdout_of(checked.unwrap()).unwrap().contains("SUCCESS"));
-    let (families, all) = ([COMMON, HUB, FLEET, AGENT].concat(), all_expressions());
+    let families = [COMMON, HUB, FLEET, AGENT].concat();
+    let all = all_expressions();
     assert!(all.len() > 30);
     for expression in all {
         let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -94,7 +95,8 @@ fn alerts_about_the_data_fire_only_for_series_that_show_a_fault() {
 #[test]
 fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
     let mut fleet = Federation::start_on_disks(3);
-    let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
+    let api = fleet.api.clone();
+    let folder = fleet.folder().to_owned();
     let agent = format!("127.0.0.1:{}", free_port());
     fleet.member_arguments = vec![format!("--metrics-listen={agent}")];
     fleet.add_member("a");
@@ -151,12 +153,14 @@ fn alerts_fire_for_a_lost_cluster_a_full_disk_and_two_stopped_hubs() {
         });
     };
     until_firing(&["FluvialHubSnapshotOld"]);
-    let (file, password) = (folder.join("hubs.snapshot"), folder.join("password"));
+    let file = folder.join("hubs.snapshot");
+    let password = folder.join("password");
     fs::write(&password, "correct horse battery").unwrap();
     let password = format!("file:{}", password.display());
     api.fluvial(&["hub", "snapshot", "save", file.to_str().unwrap(), "--password", &password]).unwrap();
     wait_for(LONG, "a sound fleet to raise no alert", || {
-        let (up, firing) = (query("up == 1")?.len(), firing()?);
+        let up = query("up == 1")?.len();
+        let firing = firing()?;
         if up == 4 && firing.is_empty() {
             Ok(())
         } else {

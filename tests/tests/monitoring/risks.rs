@@ -23,7 +23,8 @@ fn status(api: &Api) -> Value {
 #[test]
 fn a_failure_ends_with_a_later_success_and_a_stuck_follower_shows_everywhere() {
     let fleet = Federation::start(1, &["a"]);
-    let (api, folder) = (fleet.api.clone(), fleet.folder().to_owned());
+    let api = fleet.api.clone();
+    let folder = fleet.folder().to_owned();
     let run = |line: &str| api.fluvial(&line.split(' ').collect::<Vec<_>>());
     let metrics = || api.read("/metrics");
     fs::create_dir(folder.join("source")).unwrap();
@@ -41,7 +42,8 @@ fn a_failure_ends_with_a_later_success_and_a_stuck_follower_shows_everywhere() {
     until_shown(metrics, &["unresolved_failures{kind=\"DataMigrate\"} 1", "fluvial_copies{state=\"Damaged\"} 1"]);
     run("verify photos --repair --wait").unwrap();
     run("verify photos --wait").unwrap();
-    let (vault, password) = (file_uri(&folder.join("vault")), format!("file:{}", folder.join("password").display()));
+    let vault = file_uri(&folder.join("vault"));
+    let password = format!("file:{}", folder.join("password").display());
     run(&format!("repository create vault --uri {vault} --cluster a --password {password}")).unwrap();
     run("backup photos --repository vault --wait").unwrap();
     let shown = status(&api);

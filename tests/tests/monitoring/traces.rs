@@ -13,8 +13,10 @@ use serde_json::Value;
 /// Starts a collector that answers its first request with "busy". Returns its URL and the spans that it receives, each
 /// with its `service`.
 fn collector() -> (String, Arc<Mutex<Vec<Value>>>) {
-    let (listener, spans) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Vec<Value>>>::default());
-    let (url, received) = (format!("http://{}", listener.local_addr().unwrap()), spans.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let spans = Arc::<Mutex<Vec<Value>>>::default();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let received = spans.clone();
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let mut stream = BufReader::new(stream.unwrap());
@@ -58,7 +60,8 @@ fn an_operation_is_one_trace_from_the_command_to_the_transfer() {
         fleet.add_member(name);
         fleet.api.wait_until("cluster", name, "/status/state", |state| state == "Ready");
     }
-    let (api, source) = (&fleet.api, fleet.folder().join("source"));
+    let api = &fleet.api;
+    let source = fleet.folder().join("source");
     std::fs::create_dir(&source).unwrap();
     std::fs::write(source.join("file"), tree::bytes(1, 4 << 20)).unwrap();
     api.path_storage("disk", "a", &source);

@@ -73,7 +73,8 @@ impl Settings {
     /// Keys and common prefixes of all pages.
     pub fn list(&self, prefix: &str, delimiter: &str, page_size: usize) -> Vec<String> {
         let (bucket, keys) = self.bucket();
-        let (mut all, mut token) = (Vec::new(), None::<String>);
+        let mut all = Vec::new();
+        let mut token = None::<String>;
         loop {
             let mut action = bucket.list_objects_v2(Some(&keys));
             action.with_prefix(prefix);

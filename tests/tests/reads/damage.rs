@@ -23,7 +23,8 @@ fn large_file(directory: &Path) -> Option<PathBuf> {
 /// Flips a bit as a disk would, without changing the file's time.
 fn rot(directory: &Path) {
     let file = File::options().read(true).write(true).open(large_file(directory).unwrap()).unwrap();
-    let (time, mut byte) = (file.metadata().unwrap().modified().unwrap(), [0]);
+    let time = file.metadata().unwrap().modified().unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, 5_000_000).unwrap();
     file.write_all_at(&[byte[0] ^ 1], 5_000_000).unwrap();
     file.set_modified(time).unwrap();
@@ -35,7 +36,8 @@ fn fleet(arguments: &[&str]) -> (Federation, Vec<u8>) {
     federation.member_arguments = arguments.iter().map(ToString::to_string).collect();
     federation.add_member("a");
     federation.api.wait_until("cluster", "a", "/status/state", |state| state == "Ready");
-    let (source, large) = (federation.folder().join("source"), tree::bytes(1, LARGE));
+    let source = federation.folder().join("source");
+    let large = tree::bytes(1, LARGE);
     write(&source, "large", &large);
     federation.api.path_dataset("set", &source);
     (federation, large)
@@ -54,7 +56,8 @@ fn until_repaired(objects: &Path, contents: &[u8]) {
 #[test]
 fn reads_and_verify_find_damage_in_a_cache() {
     let (federation, large) = fleet(&["--s3-listen", "127.0.0.1:0"]);
-    let (api, objects) = (&federation.api, federation.member_dir("a").join("cache/objects"));
+    let api = &federation.api;
+    let objects = federation.member_dir("a").join("cache/objects");
     api.run("placement create near --dataset set --cluster a --wait");
 
     let s3 = Settings::of(api, &["set", "--cluster=a"]);
@@ -83,7 +86,8 @@ fn reads_and_verify_find_damage_in_a_cache() {
 #[test]
 fn the_background_check_repairs_what_the_kernel_reads() {
     let (federation, large) = fleet(&["--check-cache-every", "1s"]);
-    let (api, objects) = (&federation.api, federation.member_dir("a").join("cache/objects"));
+    let api = &federation.api;
+    let objects = federation.member_dir("a").join("cache/objects");
     api.run("placement create near --dataset set --cluster a --wait");
     let mount = Mounted::new(api, "set", federation.folder().join("mount"));
     assert!(fs::read(mount.directory.join("large")).unwrap() == large);
@@ -99,7 +103,8 @@ fn a_damaged_copy_is_named_and_another_is_read() {
     // Either copy may be the one that is read first.
     for (damaged, intact) in [("one", "two"), ("two", "one")] {
         let (federation, large) = fleet(&[]);
-        let (api, folder) = (&federation.api, federation.folder());
+        let api = &federation.api;
+        let folder = federation.folder();
         for storage in ["one", "two"] {
             api.path_storage(storage, "a", &folder.join(storage));
             api.run(&format!("sync set --to {storage} --wait"));

@@ -33,7 +33,8 @@ fn left_a_late_place(federation: &Federation, cluster: &str) -> bool {
 // Promise: mounts/failover
 #[test]
 fn reads_outlive_a_lost_copy_and_a_lost_agent() {
-    let (source, copies) = (Minio::start(), Minio::start());
+    let source = Minio::start();
+    let copies = Minio::start();
     source.create_bucket("data");
     copies.create_bucket("copies");
     let contents = SIZES.map(|size| tree::bytes(1, size));
@@ -56,7 +57,8 @@ fn reads_outlive_a_lost_copy_and_a_lost_agent() {
     let direct = Settings::of(api, &["set", "--cluster=b"]);
     let read_all = |case: &str| {
         for number in 0..SIZES.len() {
-            let (name, expected) = (format!("{case}{number}"), content(case, number));
+            let name = format!("{case}{number}");
+            let expected = content(case, number);
             std::thread::scope(|scope| {
                 scope.spawn(|| assert!(fs::read(mount.directory.join(&name)).unwrap() == expected, "{name}, mounted"));
                 assert!(direct.get(&format!("set/{name}")).unwrap() == expected, "{name}, over S3");

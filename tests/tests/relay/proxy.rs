@@ -26,7 +26,8 @@ impl Company {
     }
 
     fn start_proxy(&self) -> Process {
-        let (settings, log) = (self.0.folder().join("proxy.conf"), self.0.folder().join("proxy.log"));
+        let settings = self.0.folder().join("proxy.conf");
+        let log = self.0.folder().join("proxy.log");
         fs::write(&settings, format!("Port 3128\nTimeout 600\nMaxClients 100\nBasicAuth team {PASSWORD}\n")).unwrap();
         let proxy = Process::start(self.network().command(PROXY, "tinyproxy").args(["-d", "-c"]).arg(settings), &log);
         wait_for(DEADLINE, "the proxy to listen", || {
@@ -70,7 +71,8 @@ impl Company {
 #[test]
 fn a_cluster_joins_renews_syncs_and_reads_through_a_proxy_that_restarts() {
     let company = Company(Federation::start_in_namespaces_with(1, INSIDE, &["--certificate-lifetime", "30s"]));
-    let (federation, api) = (&company.0, &company.0.api);
+    let federation = &company.0;
+    let api = &company.0.api;
     for machine in [HUB, OUTSIDE] {
         company.network().drop_packets(INSIDE, machine);
         company.network().drop_packets(machine, INSIDE);
@@ -93,7 +95,8 @@ fn a_cluster_joins_renews_syncs_and_reads_through_a_proxy_that_restarts() {
     assert_eq!(api.in_mid_copy("over"), "b");
     proxy.kill();
     let certificate = || fs::read(federation.member_dir("b").join("cert.pem")).unwrap();
-    let (before, proxy) = (certificate(), company.start_proxy());
+    let before = certificate();
+    let proxy = company.start_proxy();
     api.complete("over");
     same(federation, &source);
     wait_for(DEADLINE, "a new certificate", || if certificate() == before { Err("the same") } else { Ok(()) });

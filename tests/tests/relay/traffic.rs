@@ -21,7 +21,8 @@ struct Ends {
 
 impl Ends {
     fn start(listener: &str, file: &[u8]) -> Self {
-        let (mut federation, address) = (Federation::start(1, &[]), format!("127.0.0.1:{}", free_port()));
+        let mut federation = Federation::start(1, &[]);
+        let address = format!("127.0.0.1:{}", free_port());
         let line = Line::start(&address, Shape::new(10, 10_000));
         for name in ["a", "b"] {
             let listens = ["--listen", &address, "--advertise", &line.address()].map(str::to_owned);
@@ -29,7 +30,8 @@ impl Ends {
             federation.add_member(name);
             federation.api.wait_until("cluster", name, "/status/state", |state| state == "Ready");
         }
-        let (api, source) = (&federation.api, federation.folder().join("source"));
+        let api = &federation.api;
+        let source = federation.folder().join("source");
         api.wait_until("cluster", listener, "/status/address", |address| *address == line.address());
         api.path_storage("here", "a", &source);
         api.path_storage("there", "b", &federation.folder().join("there"));
@@ -63,7 +65,9 @@ fn twelve_connections_share_the_cap_whichever_side_dials() {
         let link = "apiVersion: fluvial.io/v1alpha1\nkind: Link\nmetadata: { name: slow }\n\
                     spec: { from: a, to: b, bandwidthBytesPerSecond: 262144 }\n";
         api.apply(link).unwrap();
-        let (start, mut connections, mut bytes) = (Instant::now(), 0, 0);
+        let start = Instant::now();
+        let mut connections = 0;
+        let mut bytes = 0;
         api.begin_migration("over", "d", "there");
         wait_for(DEADLINE, "all connections and two batches", || {
             let traffic = ends.line.take_traffic();
@@ -109,7 +113,8 @@ fn only_changed_chunks_cross_for_a_mirror_a_repair_and_a_new_copy() {
     // The 70 MiB file is large enough to be compared in two segments.
     for (listener, verb, size) in [("b", "sync", 70 * MIB), ("a", "migrate", 12 * MIB)] {
         let mut data = tree::bytes(3, size);
-        let (ends, copy) = (Ends::start(listener, &data), format!("{verb} d --to there --wait"));
+        let ends = Ends::start(listener, &data);
+        let copy = format!("{verb} d --to there --wait");
         assert!(ends.bytes_of(&copy) > size);
         data[size / 2] ^= 1;
         data.insert(1000, 7);

@@ -34,7 +34,8 @@ fn keys_move_out_of_default_while_a_copy_runs() {
     let minio = Minio::start();
     minio.create_bucket("bucket");
     let up = Up::start(1, &["a", "b"]);
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     for name in ["keys", "shared"] {
         let keys = json!({ "access_key_id": minio.access_key, "secret_access_key": minio.secret_key });
         api.apply(
@@ -54,8 +55,8 @@ fn keys_move_out_of_default_while_a_copy_runs() {
         "old",
         &json!({ "uri": "s3://bucket/old", "cluster": "b", "options": options, "encryptOptions": keys("keys") }),
     );
-    let (uri, password) =
-        (file_uri(&up.folder().join("safe")), json!({ "name": "shared", "key": "secret_access_key" }));
+    let uri = file_uri(&up.folder().join("safe"));
+    let password = json!({ "name": "shared", "key": "secret_access_key" });
     apply(
         api,
         "BackupRepository",
@@ -95,7 +96,8 @@ fn keys_move_out_of_default_while_a_copy_runs() {
 #[test]
 fn a_namespace_that_is_made_again_inherits_nothing() {
     let up = Up::start(1, &["a"]);
-    let (admin, at) = (&up.api, up.folder().display());
+    let admin = &up.api;
+    let at = up.folder().display();
     admin.path_storage("disk", "a", &up.folder().join("disk"));
     run(admin, &format!("repository create safe --cluster a --uri {at}/safe --password word"), true, &[]);
     let team = |user: &str| {
@@ -110,8 +112,8 @@ fn a_namespace_that_is_made_again_inherits_nothing() {
         run(&api, &format!("dataset create d -n team --mount {at}/{user} --wait"), true, &[]);
         api
     };
-    let (sync, restore) =
-        ("sync d -n team --to disk --wait", "restore e -n team --from team/d --repository safe --to disk --wait");
+    let sync = "sync d -n team --to disk --wait";
+    let restore = "restore e -n team --from team/d --repository safe --to disk --wait";
     let ann = team("ann");
     run(&ann, sync, true, &[]);
     run(&ann, "backup d -n team --repository safe --name once --wait", true, &[]);

@@ -19,14 +19,19 @@ use self::sshd::{PASSWORD, Sshd};
 use crate::sync::run;
 
 fn key_options(server: &Sshd) -> String {
-    let (host_key, key) = (server.fingerprint("host-ed25519"), server.file("id"));
+    let host_key = server.fingerprint("host-ed25519");
+    let key = server.file("id");
     format!("--option host_key={host_key} --secret-option private_key=@{}", key.display())
 }
 
 #[test]
 fn a_model_is_read_and_synced_to_an_sftp_storage_that_keeps_a_tagged_version() {
-    let (hub, server, up) = (Hub::start("org/model"), Sshd::start(&bed_bin("sshd"), ""), Up::start(1, &["a"]));
-    let (api, weights, mirror) = (&up.api, tree::bytes(1, 9 << 20), server.home().join("models/model"));
+    let hub = Hub::start("org/model");
+    let server = Sshd::start(&bed_bin("sshd"), "");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let weights = tree::bytes(1, 9 << 20);
+    let mirror = server.home().join("models/model");
     hub.commit("main", [("config.json", &b"layers: 1"[..]), ("onnx/weights", &weights)]);
     hub.state().is_gated = true;
     let source = format!("--mount hf://org/model@main --option endpoint={} --wait", hub.url);
@@ -57,8 +62,11 @@ fn a_model_is_read_and_synced_to_an_sftp_storage_that_keeps_a_tagged_version() {
 
 #[test]
 fn an_sftp_source_is_read_and_synced_once_its_host_key_is_trusted() {
-    let (server, up) = (Sshd::start(&bed_bin("sshd"), ""), Up::start(1, &["a"]));
-    let (api, source, disk) = (&up.api, server.home().join("set"), up.folder().join("disk"));
+    let server = Sshd::start(&bed_bin("sshd"), "");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = server.home().join("set");
+    let disk = up.folder().join("disk");
     fs::create_dir_all(source.join("raw")).unwrap();
     fs::write(source.join("raw/1.csv"), "first").unwrap();
     fs::write(source.join("2.csv"), "second").unwrap();
@@ -79,8 +87,11 @@ fn an_sftp_source_is_read_and_synced_once_its_host_key_is_trusted() {
 
 #[test]
 fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
-    let (server, up) = (Sshd::start(&bed_bin("sshd"), ""), Up::start(1, &["a"]));
-    let (api, source, options) = (&up.api, up.folder().join("source"), key_options(&server));
+    let server = Sshd::start(&bed_bin("sshd"), "");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = up.folder().join("source");
+    let options = key_options(&server);
     fs::create_dir(&source).unwrap();
     fs::write(source.join("a"), "contents").unwrap();
     api.path_dataset("set", &source);
@@ -101,8 +112,11 @@ fn a_folder_is_backed_up_migrated_and_cut_over_to_sftp() {
 // Promise: sync/read-source
 #[test]
 fn reading_the_source_finds_sftp_files_of_one_size_and_second_that_were_swapped() {
-    let (server, up) = (Sshd::start(&bed_bin("sshd"), ""), Up::start(1, &["a"]));
-    let (api, source, mirror) = (&up.api, server.home().join("source"), up.folder().join("one/set"));
+    let server = Sshd::start(&bed_bin("sshd"), "");
+    let up = Up::start(1, &["a"]);
+    let api = &up.api;
+    let source = server.home().join("source");
+    let mirror = up.folder().join("one/set");
     let write = |a: &str, b: &str| {
         for (name, contents) in [("a", a), ("b", b)] {
             fs::write(source.join(name), contents).unwrap();

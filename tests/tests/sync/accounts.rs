@@ -78,7 +78,8 @@ fn no_verdict_hides_an_entry_that_only_one_end_has() {
 #[test]
 fn a_verdict_and_a_repair_concern_only_the_named_copy() {
     let up = Up::start(1, &["a"]);
-    let (api, folder) = (&up.api, up.folder());
+    let api = &up.api;
+    let folder = up.folder();
     let at = folder.display();
     fs::create_dir_all(folder.join("disk/monday")).unwrap();
     fs::write(folder.join("disk/monday/theirs"), "theirs").unwrap();
@@ -101,7 +102,8 @@ fn a_verdict_and_a_repair_concern_only_the_named_copy() {
 #[test]
 fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
     let up = Up::start(1, &["a"]);
-    let (api, folder) = (&up.api, up.folder());
+    let api = &up.api;
+    let folder = up.folder();
     let at = folder.display();
     fs::create_dir(folder.join("work")).unwrap();
     fs::write(folder.join("work/file"), "linked").unwrap();
@@ -119,7 +121,8 @@ fn a_copy_of_a_copy_names_the_attributes_that_both_lack() {
 #[test]
 fn a_bucket_that_joins_a_rule_with_a_folder_gets_the_markers_of_the_source() {
     let up = Up::start(1, &["a"]);
-    let (api, minio) = (&up.api, Minio::start());
+    let api = &up.api;
+    let minio = Minio::start();
     ["old", "new"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
     minio.put_object("old", "file", b"1");
     minio.put_with("old/logs/", &[("x-amz-meta-team", "vision")], b"");

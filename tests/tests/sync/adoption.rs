@@ -41,9 +41,13 @@ fn history(api: &Api, name: &str) -> Vec<Value> {
 // Promise: ownership/readable
 #[test]
 fn new_fleet_adopts_datasets_with_their_versions_tags_and_cutovers() {
-    let (mut old, new, minio) = (Up::start(1, &["a"]), Up::start(1, &["a"]), Minio::start());
+    let mut old = Up::start(1, &["a"]);
+    let new = Up::start(1, &["a"]);
+    let minio = Minio::start();
     let folder = old.folder().to_owned();
-    let (api, source, one) = (&old.api, small_dataset(&old.api, &folder), folder.join("one"));
+    let api = &old.api;
+    let source = small_dataset(&old.api, &folder);
+    let one = folder.join("one");
     minio.create_bucket("lake");
     minio.put_object("lake", "raw/file", b"raw");
     api.s3_storage("far", "a", "lake/copies", &minio);

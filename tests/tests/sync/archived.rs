@@ -13,10 +13,13 @@ fn until_waiting(api: &Api, operation: &str, objects: u32) {
 
 #[test]
 fn archived_objects_are_priced_restored_across_a_restart_and_copied() {
-    let (mut up, old, new) = (Up::start(1, &["a"]), MemoryS3::start(), MemoryS3::start());
+    let mut up = Up::start(1, &["a"]);
+    let old = MemoryS3::start();
+    let new = MemoryS3::start();
     ["cold", "frozen", "warm"].into_iter().for_each(|key| old.put_object("old", key, key.as_bytes()));
     ["cold", "frozen"].into_iter().for_each(|key| old.archive("old", key));
-    let (api, [at_old, at_new]) = (&up.api, [&old, &new].map(|it| MemoryS3::options(&it.endpoint()).join(" ")));
+    let api = &up.api;
+    let [at_old, at_new] = [&old, &new].map(|it| MemoryS3::options(&it.endpoint()).join(" "));
     run(api, &format!("dataset create d --source s3://old {at_old} --wait"), 0, "");
     run(api, &format!("storage create new --cluster a --uri s3://new {at_new} --no-check"), 0, "");
     let price = "--price-per-thousand-restores 1500";

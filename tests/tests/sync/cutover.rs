@@ -17,7 +17,9 @@ fn status(api: &Api) -> Value {
 #[test]
 fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     run(api, "verify d --old-source", 1, "NotCutOver");
     // Fluvial adds this pattern by itself to a source that contains a Storage.
     run(api, "dataset set-source d --exclude .fluvial-versions/ --wait", 0, "");
@@ -31,7 +33,8 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
     let said = run(api, "verify d --old-source", 1, "1 added, 1 changed, 1 removed");
     assert!(["Added       late", "Changed     2", "Removed     3"].iter().all(|row| said.contains(row)), "{said}");
 
-    let (before, retired) = (status(api), up.folder().join("retired"));
+    let before = status(api);
+    let retired = up.folder().join("retired");
     fs::rename(&source, &retired).unwrap();
     run(api, "cutover d --undo", 1, "cannot be listed");
     run(api, "verify d --old-source", 1, "NotChecked");
@@ -50,7 +53,9 @@ fn the_old_source_is_checked_and_an_undo_looks_before_it_switches() {
 #[test]
 fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
     let up = Up::start(1, &["a"]);
-    let (api, _, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one"));
+    let api = &up.api;
+    small_dataset(api, up.folder());
+    let mirror = up.folder().join("one");
     let write = |path: &str| {
         fs::create_dir_all(mirror.join(path).parent().unwrap()).unwrap();
         fs::write(mirror.join(path), path).unwrap();
@@ -89,7 +94,8 @@ fn files_written_to_the_source_stay_the_datasets_and_its_patterns_apply() {
 #[test]
 fn what_cannot_move_needs_consent() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     let table = json!({ "format-version": 2, "location": format!("file:{}/t", source.display()) });
     let clone = json!({ "add": { "path": "s3://other/part" } });
     for (path, contents) in [("t/metadata/v1.metadata.json", table), ("clone/_delta_log/0.json", clone)] {
@@ -125,7 +131,8 @@ fn what_cannot_move_needs_consent() {
 // Promise: sync/read-source
 #[test]
 fn reading_the_source_carries_over_changed_tags() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
     let api = &up.api;
     ["old", "new"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
     ["plain", "tagged"].into_iter().for_each(|key| minio.put_object("old", key, b"contents"));

@@ -10,10 +10,12 @@ use super::{run, small_dataset, states};
 #[test]
 fn copies_stay_until_the_source_or_another_copy_is_checked() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     run(api, "migrate d --to one --wait", 0, "");
     run(api, "sync d --to two --wait", 0, "");
-    let (retired, mirror) = (up.folder().join("retired"), up.folder().join("two/d"));
+    let retired = up.folder().join("retired");
+    let mirror = up.folder().join("two/d");
     fs::rename(&source, &retired).unwrap();
     fs::remove_file(mirror.join("3")).unwrap();
 
@@ -34,7 +36,8 @@ fn copies_stay_until_the_source_or_another_copy_is_checked() {
 #[test]
 fn a_mirror_that_is_the_source_is_never_removed() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     api.path_dataset("e", &source);
     for line in ["sync d --to two --wait", "cutover d --to one", "cutover e --to one"] {
         run(api, line, 0, "");
@@ -49,7 +52,8 @@ fn a_mirror_that_is_the_source_is_never_removed() {
 #[test]
 fn removal_verifies_the_copy_that_stays_when_the_source_is_retired() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     run(api, "migrate d --to one --wait", 0, "");
     run(api, "migrate d --to two --wait", 0, "");
     fs::remove_dir_all(source).unwrap();

@@ -36,7 +36,8 @@ fn until_states(api: &Api, expected: &[&str]) {
 fn tag_outlasts_ten_syncs(up: &Up, used: impl Fn() -> u64) {
     const SIZE: usize = 100_000;
     const LARGE: usize = 9 << 20;
-    let (api, source) = (&up.api, up.folder().join("source"));
+    let api = &up.api;
+    let source = up.folder().join("source");
     let contents = |file: u64, round: u64| tree::bytes(file + 100 * round, if file == 0 { LARGE } else { SIZE });
     fs::create_dir_all(source.join("part")).unwrap();
     (0..8).for_each(|n| fs::write(source.join(format!("part/{n}")), contents(n, 0)).unwrap());
@@ -87,7 +88,8 @@ fn a_tag_outlasts_ten_syncs_to_a_directory_and_the_source() {
 
 #[test]
 fn a_tag_outlasts_ten_syncs_to_a_bucket_and_the_source() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
     minio.create_bucket("data");
     up.api.s3_storage("cold", "a", "data", &minio);
     tag_outlasts_ten_syncs(&up, || {
@@ -99,7 +101,8 @@ fn a_tag_outlasts_ten_syncs_to_a_bucket_and_the_source() {
 #[test]
 fn a_replaced_home_hands_over_what_differs_or_stays() {
     let up = Up::start(1, &["a", "b"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     let used = || ["one", "two"].map(|name| bytes_below(&up.folder().join(name)));
     run(api, "dataset tag d v1", 0, "no Storage has a copy");
     run(api, "migrate d@v1 --to one --wait", 0, "version 1 (v1)");
@@ -133,10 +136,14 @@ fn a_replaced_home_hands_over_what_differs_or_stays() {
 #[test]
 fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
-    let (vault, password) = (up.folder().join("vault"), up.folder().join("password"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
+    let vault = up.folder().join("vault");
+    let password = up.folder().join("password");
     fs::write(&password, "secret").unwrap();
-    let (vault, password) = (vault.display(), password.display());
+    let vault = vault.display();
+    let password = password.display();
     run(api, &format!("repository create vault --uri file://{vault} --cluster a --password file:{password}"), 0, "");
     run(api, "backup d@1 --repository vault --wait", 0, "of version 1");
     fs::write(source.join("0"), "second").unwrap();
@@ -178,7 +185,9 @@ fn a_chosen_version_is_copied_or_refused_and_the_current_one_stays() {
 #[test]
 fn a_rollback_holds_through_syncs_and_a_cutover_names_the_tags_at_risk() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     run(api, "sync d --to one --follow --interval 1s --name follower --wait", 0, "");
     run(api, "dataset tag d v1", 0, "");
     api.wait_until("dataset", "d", "/status/homes/0/kept/0", |root| root.is_string());

@@ -30,7 +30,8 @@ fn copying_begins_during_the_listing_and_goes_on_after_a_pause_and_a_kill() {
         asked.lock().unwrap().extend(request.uri.query().filter(|it| it.contains("list-type")).map(str::to_owned));
         Verdict::Pass
     });
-    let (mut up, new) = (Up::start(1, &["a"]), MemoryS3::start());
+    let mut up = Up::start(1, &["a"]);
+    let new = MemoryS3::start();
     old.generate("old", 10_000_000, key, b"1");
     name_ends(&up.api, &old, &new);
     let copied = || new.count_objects_and_uploads("new").0;

@@ -35,9 +35,12 @@ fn rclone(minio: &Minio, azurite: Option<&Azurite>, arguments: &[&str]) {
 // Promise: sync/proof
 #[test]
 fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still() {
-    let (mut federation, minio, azurite) = (Federation::start(1, &["a", "b"]), Minio::start(), Azurite::start());
-    let (api, folder, disk) =
-        (federation.api.clone(), federation.folder().join("source"), federation.folder().join("disk"));
+    let mut federation = Federation::start(1, &["a", "b"]);
+    let minio = Minio::start();
+    let azurite = Azurite::start();
+    let api = federation.api.clone();
+    let folder = federation.folder().join("source");
+    let disk = federation.folder().join("disk");
     ["data", "mirrors"].into_iter().for_each(|name| minio.create_bucket(name));
     fs::create_dir_all(folder.join("static")).unwrap();
     for n in 0..48 {
@@ -59,7 +62,8 @@ fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still()
     std::thread::scope(|scope| {
         // The writer ends when the sender is dropped, also by a panic.
         let (_writing, stop) = sync_channel::<()>(0);
-        let (folder, minio) = (&folder, &minio);
+        let folder = &folder;
+        let minio = &minio;
         scope.spawn(move || {
             for n in
                 (0..).take_while(|_| stop.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout))
@@ -103,8 +107,10 @@ fn sources_in_use_are_synced_through_a_kill_and_cut_over_once_they_stand_still()
 
 #[test]
 fn objects_of_another_tool_are_taken_over_and_served() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
-    let (api, source) = (&up.api, super::small_dataset(&up.api, up.folder()));
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let source = super::small_dataset(&up.api, up.folder());
     minio.create_bucket("data");
     rclone(&minio, None, &["copy", source.to_str().unwrap(), "s3:data/train"]);
     // Without the modification time that rclone records.

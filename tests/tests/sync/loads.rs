@@ -9,7 +9,8 @@ use super::{run, small_dataset};
 #[test]
 fn load_names_its_version_and_what_the_scan_left_out() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     std::os::unix::fs::symlink("/etc", source.join("link")).unwrap();
     run(api, &format!("dataset create odd --mount {} --option skip_unsupported=true --wait", source.display()), 0, "");
     let mounted = Mounted::new(api, "odd", up.folder().join("mounted"));

@@ -17,7 +17,9 @@ const WITH_LOCKS: [(&str, &str); 1] = [("x-amz-bucket-object-lock-enabled", "tru
 // Promise: sync/locks
 #[test]
 fn locks_and_classes_are_kept_once_the_copy_is_verified() {
-    let (up, old, new) = (Up::start(1, &["a"]), Minio::start(), Minio::start());
+    let up = Up::start(1, &["a"]);
+    let old = Minio::start();
+    let new = Minio::start();
     let api = &up.api;
     old.put_with("old", &WITH_LOCKS, b"");
     new.put_with("locked", &WITH_LOCKS, b"");

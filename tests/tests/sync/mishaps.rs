@@ -28,7 +28,9 @@ fn files_with(folder: &Path, text: &str) -> Vec<PathBuf> {
 #[test]
 fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "protect d --copies 2 --wait", 0, "");
     copy_tree(&source, &folder.join("good"));
     (0..4).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
@@ -58,7 +60,9 @@ fn going_back_gets_each_file_from_any_copy_and_lists_the_lost_ones() {
 #[test]
 fn a_second_cutover_leaves_the_damaged_source_alone() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "protect d --copies 2 --wait", 0, "");
     fs::write(source.join("0"), "ransom").unwrap();
     follow(api);
@@ -80,7 +84,9 @@ fn a_second_cutover_leaves_the_damaged_source_alone() {
 #[test]
 fn the_last_copy_of_a_version_goes_only_on_request() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "protect d --copies 2 --wait", 0, "");
     run(api, "delete copyrule d --wait", 0, "");
     (0..10).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
@@ -96,7 +102,9 @@ fn the_last_copy_of_a_version_goes_only_on_request() {
 #[test]
 fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "protect d --copies 1 --to one --keep 10s --wait", 0, "");
     fs::write(source.join("0"), "ransom").unwrap();
     follow(api);
@@ -114,7 +122,9 @@ fn without_a_rule_restore_points_outlast_a_source_that_was_lost_unnoticed() {
 #[test]
 fn one_file_is_found_brought_back_and_erased() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     fs::create_dir(source.join("people")).unwrap();
     fs::write(source.join("people/passport"), "private, first").unwrap();
     run(api, "protect d --copies 2 --wait", 0, "");
@@ -122,7 +132,8 @@ fn one_file_is_found_brought_back_and_erased() {
     fs::write(source.join("people/passport"), "private, second").unwrap();
     fs::write(source.join("0"), "edited").unwrap();
     follow(api);
-    let (then, second) = (Timestamp::now(), column(api, "select version from datasets").remove(0));
+    let then = Timestamp::now();
+    let second = column(api, "select version from datasets").remove(0);
     run(api, "dataset versions d:people/passport --erase", 1, "delete it at the source");
     fs::remove_dir_all(source.join("people")).unwrap();
     follow(api);
@@ -166,12 +177,14 @@ fn one_file_is_found_brought_back_and_erased() {
 #[test]
 fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     let rested = vec![1; 30 << 20];
     fs::write(source.join("busy"), &rested).unwrap();
     run(api, "protect d --copies 2 --interval 2s --wait", 0, "");
-    let (file, has_begun) =
-        (fs::File::options().write(true).open(source.join("busy")).unwrap(), AtomicBool::new(false));
+    let file = fs::File::options().write(true).open(source.join("busy")).unwrap();
+    let has_begun = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let observer = scope.spawn(|| {
             wait_for(DEADLINE, "the writer", || has_begun.load(Ordering::Relaxed).then_some(()).ok_or("not yet"));
@@ -193,7 +206,8 @@ fn a_file_that_never_rests_does_not_stop_the_protection_of_the_others() {
 // Promise: protection/attributes
 #[test]
 fn copies_in_buckets_keep_the_attributes_of_objects() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
     let api = &up.api;
     ["source", "remote", "spare"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
     for name in ["a", "b", "c"] {
@@ -230,8 +244,11 @@ fn copies_in_buckets_keep_the_attributes_of_objects() {
 // Promise: protection/repair
 #[test]
 fn a_rule_repairs_an_object_that_has_rotted_on_the_disk_of_its_store() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
-    let (api, source, large) = (&up.api, small_dataset(&up.api, up.folder()), tree::bytes(1, 1 << 20));
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let large = tree::bytes(1, 1 << 20);
     fs::write(source.join("large"), &large).unwrap();
     minio.create_bucket("far");
     api.s3_storage("far", "a", "far", &minio);

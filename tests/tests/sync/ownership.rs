@@ -36,7 +36,9 @@ fn create_repository(api: &Api, folder: &Path, name: &str, place: &str, code: i3
 #[test]
 fn sources_repositories_and_copies_are_spared_under_any_name() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     files(&folder.join("one/sales"), "production");
     symlink(folder.join("one/sales"), folder.join("sales")).unwrap();
     api.path_dataset("sales", &folder.join("sales"));
@@ -78,7 +80,9 @@ fn sources_repositories_and_copies_are_spared_under_any_name() {
 #[test]
 fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     api.path_storage("three", "a", &folder.join("three"));
     run(api, "sync d --to one --to two --to three --wait", 0, "");
     run(api, "dataset tag d paper", 0, "");
@@ -94,8 +98,11 @@ fn tag_is_read_in_the_copy_that_stays_before_another_is_removed() {
 // Promise: ownership/buckets
 #[test]
 fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_requests() {
-    let (up, old, new) = (Up::start(1, &["a"]), Minio::start(), Minio::start());
-    let (api, line) = (&up.api, Proxy::start(&new.endpoint));
+    let up = Up::start(1, &["a"]);
+    let old = Minio::start();
+    let new = Minio::start();
+    let api = &up.api;
+    let line = Proxy::start(&new.endpoint);
     [&old, &new].iter().for_each(|minio| minio.create_bucket("lake"));
     (0..4).for_each(|n| old.put_object("lake", &format!("data/{n}"), b"first"));
     api.s3_dataset("d", "lake/data", &old);
@@ -126,8 +133,10 @@ fn same_bucket_name_at_another_provider_is_another_place_and_claims_cost_few_req
 // Promise: ownership/claims
 #[test]
 fn another_fleet_and_a_dataset_that_was_made_again_must_take_a_mirror_over() {
-    let (first, second) = (Up::start(1, &["a"]), Up::start(1, &["a"]));
-    let (source, mirror) = (small_dataset(&first.api, first.folder()), first.folder().join("one/d"));
+    let first = Up::start(1, &["a"]);
+    let second = Up::start(1, &["a"]);
+    let source = small_dataset(&first.api, first.folder());
+    let mirror = first.folder().join("one/d");
     run(&first.api, "sync d --to one --wait", 0, "");
     files(&second.folder().join("source"), "second");
     second.api.path_dataset("d", &second.folder().join("source"));
@@ -167,7 +176,8 @@ fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     }
     create_repository(api, &folder, "safe", "safe", 0, "");
     run(api, "backup quiet --repository safe --wait", 0, "");
-    let (at, password) = (folder.display(), format!("file:{}/password", folder.display()));
+    let at = folder.display();
+    let password = format!("file:{}/password", folder.display());
     run(api, &format!("hub snapshot save {at}/snapshot --password {password}"), 0, "");
 
     run(api, "cutover moved --to st", 0, "");
@@ -184,7 +194,8 @@ fn restored_hub_goes_on_where_the_claims_agree_and_nowhere_else() {
     federation.kill_hub(1);
     ["quiet", "tagged"].iter().for_each(|name| fs::write(folder.join(name).join("0"), "new").unwrap());
     fs::remove_dir_all(federation.hub_dir(1)).unwrap();
-    let (hub, listen) = (federation.hub_dir(1), federation.urls[0].trim_start_matches("https://").to_owned());
+    let hub = federation.hub_dir(1);
+    let listen = federation.urls[0].trim_start_matches("https://").to_owned();
     let restore = format!("hub snapshot restore {at}/snapshot --password {password} --listen {listen} --settle 1s");
     let restore = format!("{restore} --data-dir {} --kubeconfig {at}/restored", hub.display());
     stdout_of(Command::new(fluvial_bin()).args(restore.split(' ')).output().unwrap()).unwrap();
@@ -237,8 +248,11 @@ fn on_machine_of(member: &Process, script: &str) {
 fn folder_stays_with_its_machine_and_its_file_system() {
     // With a relay, b would read the folder through a, and never try its own.
     let federation = Federation::start_with(1, &[], &["--relay-limit=off"]);
-    let (api, a, _b) = (&federation.api, member_apart(&federation, "a"), member_apart(&federation, "b"));
-    let (disk, mirror) = (federation.folder().join("disk"), federation.folder().join("st/d"));
+    let api = &federation.api;
+    let a = member_apart(&federation, "a");
+    let _b = member_apart(&federation, "b");
+    let disk = federation.folder().join("disk");
+    let mirror = federation.folder().join("st/d");
     files(&disk.join("set"), "of the root file system");
     let at = disk.display();
     on_machine_of(&a, &format!("mount -t tmpfs disk {at} && mkdir {at}/set && echo -n a >{at}/set/0"));

@@ -37,7 +37,9 @@ fn priced_storage(api: &Api, folder: &Path, name: &str, more: &str) {
 #[test]
 fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     priced_storage(api, folder, "cheap", "--cloud x --price-per-gb-month 0.01");
     priced_storage(api, folder, "twin", "--cloud x --price-per-gb-month 0.02");
     priced_storage(api, folder, "full", "--cloud y --price-per-gb-month 0.001 --capacity 10");
@@ -109,8 +111,11 @@ fn rule_chooses_follows_and_repairs_and_keeps_damage_from_spreading() {
 // Promise: protection/set
 #[test]
 fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
-    let (up, mut minio) = (Up::start(1, &["a", "b"]), Minio::start());
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let up = Up::start(1, &["a", "b"]);
+    let mut minio = Minio::start();
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "delete storage two", 0, "");
     run(api, "sync d --to one --wait", 0, "");
     run(api, "dataset tag d v1", 0, "");
@@ -136,8 +141,10 @@ fn drain_moves_copies_with_their_tags_and_a_bucket_changes_its_cluster() {
 // Promise: protection/passes
 #[test]
 fn migration_reads_the_source_when_the_copy_does_not_answer() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     minio.create_bucket("far");
     api.s3_storage("far", "a", "far", &minio);
     api.kubectl(&["patch", "storage", "far", "--type=merge", "-p", r#"{"spec":{"checkEvery":"2s"}}"#]).unwrap();
@@ -159,8 +166,11 @@ fn migration_reads_the_source_when_the_copy_does_not_answer() {
 // Promise: protection/source-lost
 #[test]
 fn a_cloud_is_lost_with_its_agent_and_its_bucket() {
-    let (mut fleet, east, others) = (Federation::start(1, &["east", "west"]), Minio::start(), Minio::start());
-    let (api, disk) = (fleet.api.clone(), fleet.folder().join("disk"));
+    let mut fleet = Federation::start(1, &["east", "west"]);
+    let east = Minio::start();
+    let others = Minio::start();
+    let api = fleet.api.clone();
+    let disk = fleet.folder().join("disk");
     let api = &api;
     until_rows(api, "select count(*) from clusters where state = 'Ready'", &["2"]);
     for (cloud, cluster, minio, price) in [

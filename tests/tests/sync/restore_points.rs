@@ -42,7 +42,8 @@ pub(super) fn copy_tree(from: &Path, to: &Path) {
 
 /// Gives a file other bytes in its middle, and leaves its size and time.
 pub(super) fn rot(path: &Path) {
-    let (mut bytes, time) = (fs::read(path).unwrap(), fs::metadata(path).unwrap().modified().unwrap());
+    let mut bytes = fs::read(path).unwrap();
+    let time = fs::metadata(path).unwrap().modified().unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(path, bytes).unwrap();
@@ -57,8 +58,11 @@ pub(super) fn rot(path: &Path) {
 // Promise: protection/undo
 #[test]
 fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     minio.create_bucket("far");
     api.s3_storage("far", "a", "far", &minio);
     run(api, "protect d --copies 2 --to one --to far --dry-run", 0, "restore points are kept for 7 days");
@@ -107,7 +111,9 @@ fn slow_ransomware_reaches_every_copy_and_one_command_brings_the_files_back() {
 #[test]
 fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_removed() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     set_storage(api, "one", &json!({ "checkEvery": "1s" }));
     run(api, "protect d --copies 1 --to one --wait", 0, "");
     copy_tree(&source, &folder.join("good"));
@@ -137,7 +143,9 @@ fn copies_that_were_away_during_an_attack_are_neither_replaced_by_damage_nor_rem
 #[test]
 fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     let up = Up::start(1, &["a", "b"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     api.path_storage("far", "b", &folder.join("far"));
     let large: Vec<u8> = (0..20_000_000_u32).map(|n| (n % 251) as u8).collect();
     fs::write(source.join("large"), &large).unwrap();
@@ -148,7 +156,8 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
     run(api, "sync d --to one --wait", 0, "");
     run(api, "sync d --to far --path train --wait", 0, "");
     let changed = |path: &Path| std::os::unix::fs::MetadataExt::ctime_nsec(&fs::metadata(path).unwrap());
-    let (mirror, before) = (folder.join("far/train/0"), changed(&folder.join("far/train/0")));
+    let mirror = folder.join("far/train/0");
+    let before = changed(&folder.join("far/train/0"));
     run(api, "protect d --copies 1 --to far --wait", 0, "");
     assert_eq!((changed(&mirror), folder.join("far/train/large").exists()), (before, false));
     fs::remove_dir_all(folder.join("one")).unwrap();
@@ -174,7 +183,9 @@ fn a_mirror_gets_earlier_versions_through_a_relay_without_going_back() {
 #[test]
 fn one_bad_file_costs_one_file() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     fs::write(source.join("large"), vec![7; 20_000_000]).unwrap();
     run(api, "protect d --copies 1 --to one --wait", 0, "");
     run(api, "dataset tag d v1", 0, "");
@@ -198,7 +209,9 @@ fn one_bad_file_costs_one_file() {
 #[test]
 fn a_drain_stops_at_a_version_that_it_cannot_move() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "sync d --to one --wait", 0, "");
     rot(&folder.join("one/d/3"));
     (0..10).for_each(|n| fs::write(source.join(n.to_string()), "ransom").unwrap());
@@ -213,7 +226,9 @@ fn a_drain_stops_at_a_version_that_it_cannot_move() {
 #[test]
 fn a_storage_that_returns_old_is_repaired_and_a_full_one_pauses_the_rule() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     set_storage(api, "two", &json!({ "checkEvery": "1s" }));
     run(api, "protect d --copies 2 --wait", 0, "");
     api.until_described("d");
@@ -261,7 +276,8 @@ fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
     run(api, "protect d --copies 2 --wait", 0, "");
     run(api, "dataset tag d v1", 0, "");
     fs::write(folder.join("password"), "secret").unwrap();
-    let (at, password) = (folder.display(), format!("file:{}/password", folder.display()));
+    let at = folder.display();
+    let password = format!("file:{}/password", folder.display());
     run(api, &format!("hub snapshot save {at}/snapshot --password {password}"), 0, "");
     fs::write(source.join("0"), "newer").unwrap();
     follow(api);
@@ -271,7 +287,8 @@ fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
     federation.kill_hub(1);
     fs::rename(&source, folder.join("lost")).unwrap();
     fs::remove_dir_all(federation.hub_dir(1)).unwrap();
-    let (hub, listen) = (federation.hub_dir(1), federation.urls[0].trim_start_matches("https://").to_owned());
+    let hub = federation.hub_dir(1);
+    let listen = federation.urls[0].trim_start_matches("https://").to_owned();
     let restore = format!("hub snapshot restore {at}/snapshot --password {password} --listen {listen} --settle 1s");
     let restore = format!("{restore} --data-dir {} --kubeconfig {at}/restored", hub.display());
     stdout_of(Command::new(fluvial_bin()).args(restore.split(' ')).output().unwrap()).unwrap();
@@ -295,7 +312,9 @@ fn a_restored_hub_takes_the_description_of_a_copy_that_is_ahead() {
 #[test]
 fn a_mirror_is_kept_up_to_date_for_a_dataset_that_was_made_on_it() {
     let up = Up::start(1, &["a"]);
-    let (api, folder, source) = (&up.api, up.folder(), small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let folder = up.folder();
+    let source = small_dataset(&up.api, up.folder());
     run(api, "sync d --to one --wait", 0, "");
     let create = format!("dataset create second --source {}/one/d --wait", folder.display());
     run(api, &create, 0, "its source is a mirror of dataset d");

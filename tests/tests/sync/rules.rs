@@ -13,7 +13,9 @@ use crate::bad_input::Tmpfs;
 #[test]
 fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     fs::create_dir_all(&mirror).unwrap();
     fs::write(mirror.join("1"), "their file").unwrap();
     run(api, "sync d --to one --dry-run", 0, "would replace 1 file that Fluvial did not write");
@@ -32,7 +34,8 @@ fn other_peoples_files_are_named_and_an_empty_source_needs_consent() {
 #[test]
 fn a_follower_of_two_targets_counts_its_removals_over_passes() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     run(api, "sync d --to one --to two --follow --interval 1s --name follower --wait", 0, "Following");
     (0..4).for_each(|n| fs::remove_file(source.join(n.to_string())).unwrap());
     api.wait_until("datamigrate", "follower", "/status/follow/removals", |removals| {
@@ -51,7 +54,8 @@ fn a_follower_of_two_targets_counts_its_removals_over_passes() {
 #[test]
 fn a_sync_that_waits_for_space_gets_it_by_removing_first_and_from_an_untag() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     let small = Tmpfs::mount(&up.folder().join("small"), "size=1m");
     api.path_storage("small", "a", &small.0);
     fs::write(source.join("monday"), tree::bytes(1, 600_000)).unwrap();

@@ -22,7 +22,8 @@ struct Store {
 
 impl Store {
     fn start() -> Self {
-        let (up, minio) = (Up::start(1, &["a"]), Minio::start());
+        let up = Up::start(1, &["a"]);
+        let minio = Minio::start();
         let line = Line::start(&minio.endpoint, Shape::new(0, 10_000));
         ["source", "one", "two"].into_iter().for_each(|bucket| minio.create_bucket(bucket));
         minio.put_object("source", "d/small", b"first");
@@ -55,7 +56,8 @@ fn assert_all_copies_have_version(api: &Api, version: u64, digested: bool) {
 #[test]
 fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
     let store = Store::start();
-    let (api, minio) = (&store.up.api, &store.minio);
+    let api = &store.up.api;
+    let minio = &store.minio;
     run(api, "sync d --to one --dry-run", 0, "with --server-side, it copies up to 2.0 MiB by itself");
     run(api, "sync d --to one --server-side --dry-run", 0, "2.0 MiB copied inside the store, and 0 B through");
     run(api, "sync d --to one --server-side --wait", 0, "3 files (2.0 MiB, 2.0 MiB copied inside the store)");
@@ -89,7 +91,8 @@ fn a_tag_outlasts_server_side_syncs_and_a_cutover() {
 #[test]
 fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_damage_without_them() {
     let store = Store::start();
-    let (api, minio) = (&store.up.api, &store.minio);
+    let api = &store.up.api;
+    let minio = &store.minio;
     run(api, "sync d --to one --server-side --wait", 0, "verified 3 file");
     minio.put_object("one", "d/small", b"FIRST");
     run(api, "verify d", 1, "small");
@@ -112,7 +115,8 @@ fn a_copy_that_reads_the_files_gives_the_version_its_digests_and_verify_finds_da
 #[test]
 fn a_server_side_rule_keeps_restore_points_in_both_copies() {
     let store = Store::start();
-    let (api, minio) = (&store.up.api, &store.minio);
+    let api = &store.up.api;
+    let minio = &store.minio;
     run(api, "protect d --copies 2 --server-side --interval 5s --wait", 0, "");
     assert_all_copies_have_version(api, 1, false);
     minio.put_object("source", "d/large-0", &tree::bytes(7, LARGE + 1));

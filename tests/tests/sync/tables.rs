@@ -19,7 +19,9 @@ fn write(folder: &Path, path: &str, text: &str) {
 #[test]
 fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     for (folder, path) in [(&source, "out/part-new"), (&source, "out/_SUCCESS"), (&mirror, "out/day=1/part-old")] {
         write(folder, path, "rows");
     }
@@ -45,7 +47,9 @@ fn old_parts_of_another_tool_stop_a_cutover_until_they_are_removed() {
 #[test]
 fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     let parts = || (0..40).map(|number| format!("t/part-{number}"));
     parts().for_each(|part| write(&source, &part, &part));
     write(&source, "t/_delta_log/0.json", "{}");
@@ -73,7 +77,9 @@ fn a_follower_copies_new_commits_while_doubtful_removals_wait() {
 #[test]
 fn a_rule_follows_the_vacuum_of_a_table() {
     let up = Up::start(1, &["a"]);
-    let (api, source, mirror) = (&up.api, small_dataset(&up.api, up.folder()), up.folder().join("one/d"));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
+    let mirror = up.folder().join("one/d");
     let parts = || (0..40).map(|number| format!("t/data/{number}.lance"));
     parts().for_each(|part| write(&source, &part, &part));
     write(&source, "t/_versions/1.manifest", &parts().collect::<String>());
@@ -96,7 +102,8 @@ fn a_rule_follows_the_vacuum_of_a_table() {
 #[test]
 fn a_hint_that_was_replaced_at_the_source_is_missing_and_not_unreadable() {
     let up = Up::start(1, &["a"]);
-    let (api, source) = (&up.api, small_dataset(&up.api, up.folder()));
+    let api = &up.api;
+    let source = small_dataset(&up.api, up.folder());
     for path in ["t/_delta_log/0.json", "t/_delta_log/_last_checkpoint"] {
         write(&source, path, "{}");
     }

@@ -49,7 +49,8 @@ fn wire_and_saved(api: &Api, operation: &str) -> [u64; 2] {
 // Promise: routes/through-suggested
 #[test]
 fn a_relay_is_suggested_where_it_pays_and_sends_fewer_bytes() {
-    let (old, new) = (MemoryS3::start(), MemoryS3::start());
+    let old = MemoryS3::start();
+    let new = MemoryS3::start();
     let up = two_clouds(&old, &new.endpoint());
     let api = &up.api;
     run(api, "sync text --to new --dry-run", 0, "--through near would send about");
@@ -105,9 +106,11 @@ fn parts_that_were_sent_before_a_pause_are_not_counted_as_saved() {
 // Promise: routes/through-several
 #[test]
 fn a_rule_relays_only_to_the_storages_of_other_clusters() {
-    let (old, new) = (MemoryS3::start(), MemoryS3::start());
+    let old = MemoryS3::start();
+    let new = MemoryS3::start();
     let up = two_clouds(&old, &new.endpoint());
-    let (api, at_new) = (&up.api, MemoryS3::options(&new.endpoint()).join(" "));
+    let api = &up.api;
+    let at_new = MemoryS3::options(&new.endpoint()).join(" ");
     run(api, &format!("storage create beside --cluster near --uri s3://beside {at_new} --no-check"), 0, "");
     run(api, "protect text --to new --to beside --through near --wait", 0, "");
     let list = api.kubectl(&["get", "datamigrates", "-o", "json"]).unwrap();

@@ -20,8 +20,10 @@ use crate::volumes::driver;
 // Promise: writable-mounts/unconfirmed-writers
 #[tokio::test(flavor = "multi_thread")]
 async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
-    let (minio, mut federation) = (Minio::start(), Federation::start(1, &[]));
-    let (api, folder) = (&federation.api.clone(), federation.folder().to_owned());
+    let minio = Minio::start();
+    let mut federation = Federation::start(1, &[]);
+    let api = &federation.api.clone();
+    let folder = federation.folder().to_owned();
     federation.member_arguments = vec!["--listen=127.0.0.1:0".to_owned()];
     federation.add_member("a");
     api.wait_until("cluster", "a", "/status/address", |address| address.as_str().is_some_and(|it| !it.is_empty()));
@@ -37,7 +39,8 @@ async fn cutover_holds_pod_volumes_and_waits_for_a_node_that_is_away() {
     api.path_storage("disk", "a", &folder.join("disk"));
 
     let mut node = driver(folder.join("csi.sock")).await;
-    let (id, path) = (|| "default/set".to_owned(), |name: &str| folder.join(name).display().to_string());
+    let id = || "default/set".to_owned();
+    let path = |name: &str| folder.join(name).display().to_string();
     let volume_capability = Some(VolumeCapability {
         access_type: Some(AccessType::Mount(MountVolume::default())),
         access_mode: Some(AccessMode { mode: Mode::MultiNodeMultiWriter.into() }),

@@ -19,9 +19,11 @@ fn append(path: &Path, text: &str) {
 /// Appends to a file for as long as a cutover runs and once more, and returns what was acknowledged.
 pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
     std::thread::scope(|scope| {
-        let (command, mut written) = (scope.spawn(|| run(api, cutover, 0, "are equal")), String::new());
+        let command = scope.spawn(|| run(api, cutover, 0, "are equal"));
+        let mut written = String::new();
         loop {
-            let (is_last, line) = (command.is_finished(), format!("{}\n", written.len()));
+            let is_last = command.is_finished();
+            let line = format!("{}\n", written.len());
             append(path, &line);
             written += &line;
             if is_last {
@@ -36,8 +38,10 @@ pub(super) fn write_during(api: &Api, cutover: &str, path: &Path) -> String {
 // Promise: writable-mounts/writable-sources
 #[test]
 fn no_write_is_lost_in_cutovers_to_a_folder_and_to_a_bucket() {
-    let (up, minio) = (Up::start(1, &["a"]), Minio::start());
-    let (api, mirror) = (&up.api, up.folder().join("one/set"));
+    let up = Up::start(1, &["a"]);
+    let minio = Minio::start();
+    let api = &up.api;
+    let mirror = up.folder().join("one/set");
     writable_dataset(api, HomeKind::Folder, "ReadWriteMany", up.folder(), None);
     api.path_storage("one", "a", &up.folder().join("one"));
     minio.create_bucket("data");
@@ -98,7 +102,8 @@ fn writers_are_given_back_when_a_cutover_does_not_finish() {
 // Promise: writable-mounts/breaks-mount
 #[test]
 fn a_cutover_that_would_break_a_mount_is_refused_before_it_copies() {
-    let (up, minio) = (Up::start(1, &["a", "b"]), Minio::start());
+    let up = Up::start(1, &["a", "b"]);
+    let minio = Minio::start();
     let api = &up.api;
     writable_dataset(api, HomeKind::Bucket, "ReadOnlyMany", up.folder(), Some(&minio));
     api.path_storage("one", "a", &up.folder().join("one"));

@@ -29,7 +29,8 @@ impl Expiry {
             None => UserCertificate::from_pem(&std::fs::read(user.client_certificate.as_ref()?).ok()?),
         };
         let UserCertificate { user, not_after, .. } = certificate.filter(|certificate| certificate.ends_soon(now))?;
-        let (user, is_past) = (output::plain(&user), not_after < now);
+        let user = output::plain(&user);
+        let is_past = not_after < now;
         let verb = if is_past { "expired" } else { "expires" };
         let problem = format!("the certificate of user \"{user}\" in {} {verb} at {not_after}", path.display());
         let advice = if user == "admin" {

@@ -114,7 +114,8 @@ impl Failover {
         head.headers.insert(HUBS_HEADER, HeaderValue::from_static("?"));
         let body = body.collect_bytes().await?;
         let is_read = head.method == Method::GET || head.uri.path() == "/apis/fluvial.io/v1alpha1/query";
-        let (mut urls, first) = (self.known().all(), self.current());
+        let mut urls = self.known().all();
+        let first = self.current();
         let start = urls.iter().position(|url| *url == first).unwrap_or(0);
         urls.rotate_left(start);
         let began = Instant::now();

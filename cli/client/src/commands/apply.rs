@@ -134,7 +134,9 @@ pub(crate) async fn apply(
 pub(super) fn parse_document<'a>(kinds: &'a Kinds, namespace: &str, loaded: Loaded) -> Result<Document<'a>> {
     let Loaded { at, mut body } = loaded;
     let text = |pointer: &str| body.pointer(pointer).and_then(Value::as_str).unwrap_or_default().to_owned();
-    let (api_version, kind, name) = (text("/apiVersion"), text("/kind"), text("/metadata/name"));
+    let api_version = text("/apiVersion");
+    let kind = text("/kind");
+    let name = text("/metadata/name");
     for (field, value) in [("apiVersion", &api_version), ("kind", &kind), ("metadata.name", &name)] {
         if value.is_empty() {
             bail!("{at}: {field}: required value: must be text");

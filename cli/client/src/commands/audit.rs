@@ -94,7 +94,8 @@ fn selection(after: Option<Timestamp>, user: Option<&str>, limit: u32) -> String
 
 async fn verify(client: &Client, head: Option<Head>) -> Result<()> {
     let mut verifier = Verifier::new(head);
-    let (mut count, mut last) = (0, 0);
+    let mut count = 0;
+    let mut last = 0;
     loop {
         // The first page is linearizable, so it sees all acknowledged writes. Later pages come from the same hub.
         let sql = format!("SELECT * FROM audit WHERE sequence > {last} ORDER BY sequence LIMIT {PAGE}");
@@ -160,7 +161,8 @@ impl TryFrom<Row> for Record {
             count: row.count,
             message: row.message,
         };
-        let (previous, hash) = (hash(&row.previous)?, hash(&row.hash)?);
+        let previous = hash(&row.previous)?;
+        let hash = hash(&row.hash)?;
         Ok(Self { sequence, revision: row.revision, entry, previous, hash })
     }
 }

@@ -41,7 +41,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
     let path = format!("{}/export", objects::path(&Storage::INFO, "", Some(in_path("storage", &to)?)));
     let content = Some((JSON, json!({ "name": name, "allVersions": all_versions }).to_string().into_bytes()));
     let call = Call { method: Method::POST, path: &path, content, accept: JSON };
-    let (mut body, mut answer) = (client::open(&client, call).await?.into_body(), Vec::new());
+    let mut body = client::open(&client, call).await?.into_body();
+    let mut answer = Vec::new();
     while let Some(bytes) = chunk(&mut body, &path).await.context(INTERRUPTED)? {
         answer.extend(bytes);
     }
@@ -51,6 +52,7 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, command: Command) -> Result
         return output::value(&summary, form);
     }
     let total = |field: &str| tables.values().filter_map(|table| table[field].as_u64()).sum();
-    let (rows, size) = (output::count(total("rows"), "row", "rows"), output::bytes(total("bytes")));
+    let rows = output::count(total("rows"), "row", "rows");
+    let size = output::bytes(total("bytes"));
     output::print(&format!("exported {} tables ({rows}, {size}) to {}", tables.len(), output::cell(&summary["uri"])))
 }

@@ -83,7 +83,8 @@ struct Expected<'a> {
 
 fn expected<'a>(mut command: &'a clap::Command, words: &'a [String]) -> Option<Expected<'a>> {
     let mut expected = Expected::default();
-    let (mut path, mut positionals) = (Vec::new(), Vec::new());
+    let mut path = Vec::new();
+    let mut positionals = Vec::new();
     let mut option: Option<&clap::Arg> = None;
     for word in words {
         let (word, value) = match word.split_once('=') {

@@ -53,7 +53,8 @@ pub struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let found = if arguments.files.is_empty() { Vec::new() } else { apply::load(&arguments.files, "delete")? };
     let client = client::connect(kubeconfig).await?;
-    let (kinds, namespace) = (Kinds::discover(&client).await?, arguments.namespace.of(&client));
+    let kinds = Kinds::discover(&client).await?;
+    let namespace = arguments.namespace.of(&client);
     if let Some((kind, name)) = arguments.kind.as_ref().zip(arguments.name.as_ref()) {
         return Box::pin(delete(&client, &arguments, kinds.named(kind)?, namespace, name)).await;
     }
@@ -80,7 +81,8 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 }
 
 async fn delete(client: &Client, arguments: &Arguments, kind: &Kind, namespace: &str, name: &str) -> Result<()> {
-    let (shown, path) = (kind.object(name), kind.one(namespace, name)?);
+    let shown = kind.object(name);
+    let path = kind.one(namespace, name)?;
     let target = Target { kind: &kind.singular, namespace, name, path: &path };
     let request = if arguments.dry_run {
         format!("{}&dryRun=All", arguments.copies.guarded(&path))
@@ -125,7 +127,8 @@ pub(crate) async fn undo_if_unusable<R: Resource, T>(
     advice: &str,
 ) -> Result<T> {
     let Some(Unusable(why)) = outcome.as_ref().err().and_then(anyhow::Error::downcast_ref) else { return outcome };
-    let (kind, meta) = (R::INFO.singular, object.meta());
+    let kind = R::INFO.singular;
+    let meta = object.meta();
     let path = objects::path(&R::INFO, &meta.namespace, Some(&meta.name));
     let options = json!({ "preconditions": { "uid": meta.uid } });
     let deleted = async {

@@ -154,7 +154,9 @@ async fn events(client: &Client, kinds: &Kinds, object: &Value) -> Result<Vec<Li
     let meta = |field: &str| {
         object.get("metadata").and_then(|meta| meta.get(field)).and_then(Value::as_str).unwrap_or_default().to_owned()
     };
-    let (name, uid, namespace) = (meta("name"), meta("uid"), meta("namespace"));
+    let name = meta("name");
+    let uid = meta("uid");
+    let namespace = meta("namespace");
     let fields = format!("involvedObject.name={name},involvedObject.uid={uid}");
     // The events of a cluster-scoped object may be in any namespace.
     let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());

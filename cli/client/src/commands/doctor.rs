@@ -43,7 +43,8 @@ pub struct Arguments {
 pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
     let certificate = identities::own_certificate(kubeconfig.clone());
     let is_expired = certificate.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
-    let (client, mut examination) = (client::connect(kubeconfig).await, Examination::default());
+    let client = client::connect(kubeconfig).await;
+    let mut examination = Examination::default();
     examination.findings.extend(certificate);
     match &client {
         Ok(client) => examine(client, &arguments.cluster, &mut examination).await,
@@ -97,7 +98,8 @@ async fn examine(client: &Client, only: &[String], examination: &mut Examination
         examination.unchecked(Severity::Error, &format!("cluster {name}"), problem, "see `fluvial cluster list`");
     }
     let ask = async |cluster: Value| {
-        let (name, state) = (output::cell(&cluster["name"]), output::cell(&cluster["state"]));
+        let name = output::cell(&cluster["name"]);
+        let state = output::cell(&cluster["state"]);
         let health = client::get(client, &format!("/apis/fluvial.io/v1alpha1/clusters/{name}/health"), JSON).await;
         (name, state, health.unwrap_or_else(|failure| json!({ "problem": failure.to_string() })))
     };

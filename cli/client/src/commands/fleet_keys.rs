@@ -216,7 +216,8 @@ pub(super) async fn run(client: &Client, MoveKeys { dry_run, timeout }: MoveKeys
         )?;
     }
     let moved = client::with_query(&objects::path(&Secret::INFO, OLD_NAMESPACE, None), [("labelSelector", MOVED)]);
-    let (moved, deadline) = (items(client, &moved).await?, Instant::now() + timeout);
+    let moved = items(client, &moved).await?;
+    let deadline = Instant::now() + timeout;
     for name in moved.iter().map(name_of) {
         let outcome = if dry_run { Ok("would be deleted") } else { retire(client, name, deadline).await };
         report(format!("secret {OLD_NAMESPACE}/{name}"), outcome.map(str::to_owned))?;

@@ -142,7 +142,8 @@ pub(crate) async fn cells(client: &Client, kind: &Kind, which: ObjectFilter<'_>)
 
 /// The text of a cell. With `-o wide` it is exact, and otherwise written for people.
 fn cell(table: &Value, row: &Value, index: usize, wide: bool) -> String {
-    let (cell, definition) = (&row["cells"][index], &table["columnDefinitions"][index]);
+    let cell = &row["cells"][index];
+    let definition = &table["columnDefinitions"][index];
     match (cell.as_u64(), byte_unit(definition)) {
         _ if wide => output::cell(cell),
         (Some(bytes), Some(unit)) => format!("{}{unit}", output::bytes(bytes)),

@@ -79,9 +79,11 @@ pub(crate) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
 
 /// Creates a Placement if nothing caches the wanted version in the wanted cluster, since the load would otherwise wait for one.
 async fn ensure_cache(client: &Client, load: &DataLoad) -> Result<()> {
-    let (namespace, spec) = (&load.metadata.namespace, &load.spec);
+    let namespace = &load.metadata.namespace;
+    let spec = &load.spec;
     let dataset = objects::require::<Dataset>(client, namespace, &spec.dataset.name).await?;
-    let (meta, status) = (&dataset.metadata, dataset.status.clone().unwrap_or_default());
+    let meta = &dataset.metadata;
+    let status = dataset.status.clone().unwrap_or_default();
     // The clusters that cache the wanted version. A Placement that has chosen none yet has an empty name here.
     let mut holders: Vec<String> = Vec::new();
     if spec.version.is_empty() {

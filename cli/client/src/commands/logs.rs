@@ -126,7 +126,8 @@ mod tests {
     async fn silent_log_is_followed_only_while_the_process_runs() {
         let hour = Duration::from_secs(3600);
         for (follow, expected) in [(false, Duration::ZERO..hour), (true, hour..hour + 3 * RESPONSE_TIMEOUT)] {
-            let (hub, started) = (silent_hub(hour), Instant::now());
+            let hub = silent_hub(hour);
+            let started = Instant::now();
             let printed = tokio::time::timeout(2 * hour, print(&hub, "/process", follow)).await;
             let error = printed.expect("it waits for ever").unwrap_err();
             assert_eq!(error.to_string(), "the log was interrupted: the hub sent nothing for 60s");

@@ -103,7 +103,9 @@ pub(super) async fn run(
     }
     let cutovers =
         planned.into_iter().map(|(item, storage)| cut_over(client, item, spec_of(&item.dataset, Some(storage)), start));
-    let (mut outcomes, mut done, mut readable) = (futures::stream::iter(cutovers).buffer_unordered(CONCURRENCY), 0, 0);
+    let mut outcomes = futures::stream::iter(cutovers).buffer_unordered(CONCURRENCY);
+    let mut done = 0;
+    let mut readable = 0;
     while let Some(Finished { dataset: name, outcome }) = outcomes.next().await {
         let message = match outcome {
             Ok(Some(message)) => {

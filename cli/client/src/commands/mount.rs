@@ -332,7 +332,8 @@ enum States {
 
 /// The clusters whose agents see the same mounts as this process.
 async fn local_clusters(client: &Client, namespace: &str, dataset: &str, states: States) -> Result<Vec<String>> {
-    let (machine, any_state) = (machine::id(), states == States::Any);
+    let machine = machine::id();
+    let any_state = states == States::Any;
     let mut here = match objects::list::<Cluster>(client, "").await {
         // A user who may not list clusters can still get these names through a dataset that they may read.
         Err(error) if client::is_forbidden(&error) => {
@@ -364,7 +365,8 @@ async fn with_folder(
     let path = client::with_query(&objects::path(&DatasetMount::INFO, namespace, None), [("dryRun", "All")]);
     let mut granted = Vec::new();
     for cluster in clusters {
-        let (dataset, directory) = (dataset.to_owned(), directory.to_owned());
+        let dataset = dataset.to_owned();
+        let directory = directory.to_owned();
         let spec =
             DatasetMountSpec { dataset, cluster: cluster.clone(), directory, read_only: true, ..Default::default() };
         let trial = serde_json::json!(DatasetMount::new(namespace, &name_of(&spec), spec));

@@ -201,7 +201,8 @@ async fn wait_since(
     created: Option<Instant>,
 ) -> Result<()> {
     let (info, namespace, name) = named;
-    let (within, is_process) = (timeout.unwrap_or(DAY), info.kind == DataProcess::INFO.kind);
+    let within = timeout.unwrap_or(DAY);
+    let is_process = info.kind == DataProcess::INFO.kind;
     let ended = Box::pin(async {
         if is_process && form == output::Form::Table {
             follow_with_output(client, named, within).await
@@ -270,7 +271,8 @@ fn warnings(status: &Value) -> impl Iterator<Item = &str> {
 /// Follows a process and prints its output meanwhile. Errors in reading the output do not change the outcome.
 async fn follow_with_output(client: &Client, named: Named<'_>, within: Duration) -> Result<Value> {
     let (info, namespace, name) = named;
-    let (path, mut progress) = (path(info, namespace, name)?, Progress::reasons());
+    let path = path(info, namespace, name)?;
+    let mut progress = Progress::reasons();
     let mut printing = Box::pin(logs::follow_from_start(client, &path));
     let mut following = Box::pin(follow_object(client, named, within, &mut progress));
     let (status, printed) = tokio::select! {

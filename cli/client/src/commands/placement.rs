@@ -183,7 +183,8 @@ fn print_filled(spec: &PlacementSpec, status: &PlacementStatus, locations: Vec<C
     }
     for location in locations {
         let status = location.status.unwrap_or_default();
-        let (dataset, cluster) = (location.spec.dataset, location.spec.cluster);
+        let dataset = location.spec.dataset;
+        let cluster = location.spec.cluster;
         let files = output::count(status.cached_files, "file", "files");
         output::print(&format!(
             "{dataset} in {cluster}: {}, {}, {files}",

@@ -384,8 +384,8 @@ fn show_plan(plan: &RulePlan) -> Result<()> {
     let cost = |cost: Option<f64>| cost.map_or_else(|| "unknown".to_owned(), amount);
     let rows =
         plan.items.iter().flat_map(|item| item.copies.iter().map(move |copy| (item, copy))).map(|(item, copy)| {
-            let (names, state) =
-                ([&item.dataset, &copy.storage, &copy.cloud], if copy.exists { "exists" } else { "new" });
+            let names = [&item.dataset, &copy.storage, &copy.cloud];
+            let state = if copy.exists { "exists" } else { "new" };
             let figures = [
                 state.to_owned(),
                 output::bytes(copy.bytes),

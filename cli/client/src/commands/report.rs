@@ -137,7 +137,8 @@ fn text<'a>(row: &'a Value, column: &str) -> &'a str {
 
 fn line(row: &Value) -> String {
     let [path, reason, message, copy] = COLUMNS.map(|column| output::plain(text(row, column)));
-    let (slash, colon) = (if copy.is_empty() { "" } else { "/" }, if message.is_empty() { "" } else { ": " });
+    let slash = if copy.is_empty() { "" } else { "/" };
+    let colon = if message.is_empty() { "" } else { ": " };
     format!("{reason:<11} {copy}{slash}{path}{colon}{message}\n")
 }
 

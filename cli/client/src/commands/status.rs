@@ -255,7 +255,8 @@ async fn hubs(list: &Value, kubeconfig: &Option<PathBuf>) -> Vec<Value> {
     let check = async |hub: &Value| {
         let state = if is_hidden { hub["state"].clone() } else { json!(probe(kubeconfig, &hub["address"]).await) };
         let role = if hub["leader"] == true { json!("leader") } else { hub["role"].clone() };
-        let (version, lag) = (&hub["version"], &hub["lag"]);
+        let version = &hub["version"];
+        let lag = &hub["lag"];
         json!({ "name": hub["name"], "state": state, "role": role, "address": hub["address"], "version": version, "lag": lag })
     };
     futures::future::join_all(list["items"].as_array().into_iter().flatten().map(|hub| Box::pin(check(hub)))).await

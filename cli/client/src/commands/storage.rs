@@ -150,7 +150,8 @@ pub(crate) async fn create(client: &Client, name: &str, spec: StorageSpec, optio
 pub(super) async fn create_object(client: &Client, mut storage: Storage, options: SplitOptions) -> Result<Storage> {
     let namespace = if options.secret.is_empty() { "" } else { fleet_keys::namespace(client).await? };
     let secret = secret_of(namespace, &storage.metadata.name, options.secret);
-    (storage.spec.options, storage.spec.encrypt_options) = (options.plain, secret.references(true));
+    storage.spec.options = options.plain;
+    storage.spec.encrypt_options = secret.references(true);
     let storage = storage.to_value().context("writing the storage as JSON")?;
     let path = objects::path(&Storage::INFO, "", None);
     let created = options::create_with(client, &path, &storage, &secret).await?;

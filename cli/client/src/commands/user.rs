@@ -108,7 +108,8 @@ async fn issue_kubeconfig(
         (kubeconfig::by_certificate(text(&answer, "certificate")?, &key), answer)
     };
     // Use the current CAs from the response; the caller's kubeconfig may have an old one.
-    let (server, ca) = (hub(settings)?.server, text(&answer, "ca")?.as_bytes());
+    let server = hub(settings)?.server;
+    let ca = text(&answer, "ca")?.as_bytes();
     let yaml = kubeconfig::render(&server, ca, name, &user, namespace).context("writing the kubeconfig")?;
     let own = fluvial_kube::read_kubeconfig(settings).with_context(|| format!("reading {}", settings.display()))?;
     let yaml = client::KnownHubs::of(&own).listed_in(&yaml)?;

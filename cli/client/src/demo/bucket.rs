@@ -71,7 +71,8 @@ struct Upload {
 impl Bucket {
     /// Creates an empty bucket in its own directory.
     pub(super) fn new(root: &Path, name: &str) -> std::io::Result<Self> {
-        let (objects, incoming) = (root.join(name), root.join(".incoming"));
+        let objects = root.join(name);
+        let incoming = root.join(".incoming");
         std::fs::create_dir_all(&objects)?;
         std::fs::create_dir_all(&incoming)?;
         Ok(Self { name: name.to_owned(), objects, incoming, index: Mutex::default() })

@@ -24,7 +24,8 @@ pub(super) struct Same {
 /// # Errors
 /// At the first difference, with the path.
 pub(super) fn folders(one: &Path, other: &Path) -> Result<Same> {
-    let (ours, theirs) = (files(one)?, files(other)?);
+    let ours = files(one)?;
+    let theirs = files(other)?;
     let missing = ours.iter().find(|path| theirs.binary_search(path).is_err());
     if let Some(path) = missing {
         bail!("{} did not arrive", path.display());
@@ -42,7 +43,8 @@ pub(super) fn folders(one: &Path, other: &Path) -> Result<Same> {
 
 /// Paths of all regular files below `root`, relative and sorted.
 fn files(root: &Path) -> Result<Vec<PathBuf>> {
-    let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
+    let mut found = Vec::new();
+    let mut folders = vec![PathBuf::new()];
     while let Some(folder) = folders.pop() {
         let at = root.join(&folder);
         let shown = || format!("listing {}", at.display());
@@ -67,8 +69,10 @@ fn files(root: &Path) -> Result<Vec<PathBuf>> {
 /// Checks that two files are equal, and returns their size.
 fn file(one: &Path, other: &Path) -> Result<u64> {
     let open = |path: &Path| File::open(path).with_context(|| format!("opening {}", path.display()));
-    let (mut left, mut right) = (BufReader::with_capacity(CHUNK, open(one)?), open(other)?);
-    let (mut a, mut b) = (vec![0; CHUNK], vec![0; CHUNK]);
+    let mut left = BufReader::with_capacity(CHUNK, open(one)?);
+    let mut right = open(other)?;
+    let mut a = vec![0; CHUNK];
+    let mut b = vec![0; CHUNK];
     let mut length = 0;
     loop {
         let read = left.read(&mut a).with_context(|| format!("reading {}", one.display()))?;
@@ -91,7 +95,8 @@ mod tests {
     #[test]
     fn differences_are_reported_with_their_path() {
         let folder = tempfile::tempdir().unwrap();
-        let (one, other) = (folder.path().join("one"), folder.path().join("other"));
+        let one = folder.path().join("one");
+        let other = folder.path().join("other");
         for root in [&one, &other] {
             std::fs::create_dir_all(root.join("sub")).unwrap();
             std::fs::write(root.join("sub/a"), vec![7; CHUNK + 1]).unwrap();

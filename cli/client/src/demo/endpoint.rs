@@ -33,7 +33,8 @@ impl Endpoint {
     /// Creates `root` and serves it as one bucket.
     pub fn start(root: &Path, bucket: &str) -> Result<Self> {
         let bucket = Bucket::new(root, bucket).with_context(|| format!("making {}", root.display()))?;
-        let (access_key, secret_key) = (random_text(), random_text());
+        let access_key = random_text();
+        let secret_key = random_text();
         let mut service = S3ServiceBuilder::new(bucket);
         service.set_auth(SimpleAuth::from_single(access_key.as_str(), secret_key.as_str()));
         let service = service.build();

@@ -68,7 +68,8 @@ impl Options {
     pub(super) async fn run(self, kubeconfig: Option<PathBuf>) -> Result<()> {
         let change = Change { question: "Take over from Fluid in", refusal: "nothing was changed in" };
         let client = cluster::client(kubeconfig, (!self.check).then_some(change))?;
-        let (mut inventory, mut resources) = (Inventory::new(), HashMap::new());
+        let mut inventory = Inventory::new();
+        let mut resources = HashMap::new();
         for ListedKind { kind, resource, is_whole } in kinds()? {
             let api = Api::all_with(client.clone(), &resource);
             let objects = cluster::list(&api, is_whole, |object| plan::is_relevant(kind, object)).await;
@@ -132,7 +133,8 @@ async fn take(client: &Client, resource: &ApiResource, step: &Step<'_>, action: 
 }
 
 async fn take_once(api: &Api<DynamicObject>, planned: &DynamicObject, action: &Action) -> kube::Result<()> {
-    let (name, params) = (planned.name_any(), PatchParams::default());
+    let name = planned.name_any();
+    let params = PatchParams::default();
     let current = api.get(&name).await?;
     if current.uid() != planned.uid() {
         return Ok(());

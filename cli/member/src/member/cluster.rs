@@ -62,7 +62,8 @@ pub(super) async fn list(
     is_whole: bool,
     keep: impl Fn(&DynamicObject) -> bool,
 ) -> kube::Result<Vec<DynamicObject>> {
-    let (mut kept, mut params) = (Vec::new(), ListParams::default().limit(PAGE_SIZE));
+    let mut kept = Vec::new();
+    let mut params = ListParams::default().limit(PAGE_SIZE);
     loop {
         let page = if is_whole {
             api.list(&params).await.map(|page| (page.items, page.metadata))

@@ -98,7 +98,8 @@ fn libraries(program: &Path) -> Result<Vec<String>> {
         Err(error) if error.kind() == ErrorKind::NotFound => bail!("`ldd` is missing (it ships with the C library)"),
         Err(error) => return Err(error).context("running `ldd`"),
     };
-    let (text, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let failed = String::from_utf8_lossy(&output.stderr);
     // `ldd` reports a static binary as a failure.
     if failed.contains("not a dynamic executable") {
         return Ok(Vec::new());

@@ -102,7 +102,8 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
     let container = status.container_statuses.unwrap_or_default().into_iter().next();
     let ended = container.as_ref().and_then(|container| container.last_state.clone()?.terminated);
     if let Some(waiting) = container.and_then(|container| container.state?.waiting) {
-        let (reason, message) = (waiting.reason.unwrap_or_default(), waiting.message.unwrap_or_default());
+        let reason = waiting.reason.unwrap_or_default();
+        let message = waiting.message.unwrap_or_default();
         let ended = ended.map(|ended| format!("; it ended with {}", ended.exit_code)).unwrap_or_default();
         return Ok(format!("the agent is waiting: {reason} {message}{ended}").trim_end().to_owned());
     }
@@ -114,7 +115,8 @@ async fn state(client: &Client, namespace: &str) -> Result<String> {
 /// Applies every object in the manifest. CRDs installed by others are left unchanged.
 async fn apply(client: &Client, manifest: &str) -> Result<()> {
     let mut kinds: HashMap<TypeMeta, (ApiResource, Scope)> = HashMap::new();
-    let (mut namespace, mut role) = (None, None);
+    let mut namespace = None;
+    let mut role = None;
     for document in serde_yaml_ng::Deserializer::from_str(manifest) {
         let value = Value::deserialize(document).context("reading the manifest")?;
         if value.is_null() {

@@ -70,8 +70,9 @@ struct Fleet {
 impl Fleet {
     async fn read(kubeconfig: &Path) -> Result<Self> {
         let hub = client::connect(Some(kubeconfig.to_owned())).await?;
-        let (clusters, storages, links) =
-            (objects::by_name(&hub).await?, objects::by_name(&hub).await?, objects::by_name(&hub).await?);
+        let clusters = objects::by_name(&hub).await?;
+        let storages = objects::by_name(&hub).await?;
+        let links = objects::by_name(&hub).await?;
         Ok(Self { hub, clusters, storages, links, caches: HashMap::new(), datasets: HashMap::new() })
     }
 
@@ -81,11 +82,13 @@ impl Fleet {
         workers: &BTreeMap<String, String>,
         may_place: bool,
     ) -> Result<Option<Vec<Worker>>> {
-        let (namespace, workload) = (waiting.namespace(), &waiting.workload);
+        let namespace = waiting.namespace();
+        let workload = &waiting.workload;
         if !self.caches.contains_key(namespace) {
             self.caches.insert(namespace.to_owned(), objects::list(&self.hub, namespace).await?);
         }
-        let (caches, mut datasets) = (&self.caches[namespace], BTreeMap::new());
+        let caches = &self.caches[namespace];
+        let mut datasets = BTreeMap::new();
         let is_valid = |name: &String| Dataset::INFO.name_rule.problem(name).is_none();
         for name in dispatch::dataset_names(workload, caches).into_iter().filter(is_valid) {
             let key = (namespace.to_owned(), name.clone());
@@ -94,14 +97,17 @@ impl Fleet {
             }
             datasets.extend(self.datasets[&key].clone().map(|dataset| (name, dataset)));
         }
-        let (clusters, storages, links) = (&self.clusters, &self.storages, &self.links);
+        let clusters = &self.clusters;
+        let storages = &self.storages;
+        let links = &self.links;
         let inputs = Inputs { workload, workers, datasets: &datasets, caches, clusters, storages, links, may_place };
         dispatch::rank(&inputs).map_err(anyhow::Error::msg)
     }
 
     /// Creates a Placement unless it exists. An expired Placement of the same name is replaced.
     async fn place(&self, placement: &Placement) -> Result<()> {
-        let (namespace, name) = (&placement.metadata.namespace, &placement.metadata.name);
+        let namespace = &placement.metadata.namespace;
+        let name = &placement.metadata.name;
         match objects::get::<Placement>(&self.hub, namespace, name).await? {
             Some(existing) if !existing.is_expired() => return Ok(()),
             Some(_) => {
@@ -112,7 +118,8 @@ impl Fleet {
         }
         let mut placement = placement.clone();
         placement.metadata.labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
-        let (path, placement) = (objects::path(&Placement::INFO, namespace, None), placement.to_value()?);
+        let path = objects::path(&Placement::INFO, namespace, None);
+        let placement = placement.to_value()?;
         client::write(&self.hub, Method::POST, &path, Some((JSON, &placement))).await?;
         Ok(())
     }
@@ -136,7 +143,8 @@ async fn active_workers(cluster: &Client) -> Result<HashMap<String, BTreeMap<Str
         let listed = Api::<DynamicObject>::all_with(cluster.clone(), &kind(name)).list(&ListParams::default()).await;
         listed.with_context(|| format!("listing the {name}s"))
     };
-    let (configs, mut workers) = (list("MultiKueueConfig").await?, list("MultiKueueCluster").await?.items);
+    let configs = list("MultiKueueConfig").await?;
+    let mut workers = list("MultiKueueCluster").await?.items;
     workers.retain(is_active);
     let of_config = |config: &DynamicObject| {
         let names = config.data["spec"]["clusters"].as_array().cloned().unwrap_or_default();
@@ -165,7 +173,8 @@ struct Nomination {
 impl Pass<'_> {
     /// Chooses the worker clusters for a Workload. With `widen`, the next best cluster is added to the nominated ones.
     async fn choose(&mut self, waiting: &Waiting, widen: bool) -> Result<Nomination> {
-        let (config, nominated) = (&waiting.parameters, &waiting.workload.nominated);
+        let config = &waiting.parameters;
+        let nominated = &waiting.workload.nominated;
         let workers = self.workers.get(config).filter(|workers| !workers.is_empty());
         let workers = workers.with_context(|| format!("MultiKueueConfig \"{config}\" has no active cluster"))?;
         if !waiting.workload.claims.is_empty() {
@@ -199,7 +208,8 @@ impl Pass<'_> {
         if chosen != *nominated {
             // A server-side apply deletes the fields that its manager owned and that the patch omits, so send the whole
             // status.
-            let (kind, mut status) = (kind("Workload"), waiting.object.data["status"].clone());
+            let kind = kind("Workload");
+            let mut status = waiting.object.data["status"].clone();
             status["nominatedClusterNames"] = json!(chosen);
             let metadata = json!({ "resourceVersion": waiting.object.resource_version() });
             let patch =
@@ -236,7 +246,9 @@ pub(super) async fn run(options: &Options, hub: &Path, cluster: &Client, interva
         loop {
             sleep(PASS_INTERVAL).await;
             // `waits` is rebuilt in each pass, which drops the Workloads that no longer wait.
-            let (now, mut before, mut due) = (Instant::now(), std::mem::take(&mut waits), Vec::new());
+            let now = Instant::now();
+            let mut before = std::mem::take(&mut waits);
+            let mut due = Vec::new();
             for waiting in workloads.waiting() {
                 // Skip a Workload that has a cluster already, or whose other checks have not passed: MultiKueue would
                 // not send it anywhere yet.

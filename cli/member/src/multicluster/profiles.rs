@@ -80,7 +80,8 @@ impl Inventory<'_> {
     async fn write(&self, name: &str, write: Write) -> Result<()> {
         let written = match write {
             Write::Create(mut object) => {
-                (object["apiVersion"], object["kind"]) = (json!(self.kind.api_version), json!(KIND));
+                object["apiVersion"] = json!(self.kind.api_version);
+                object["kind"] = json!(KIND);
                 let object: DynamicObject = serde_json::from_value(object)?;
                 self.api.create(&PostParams::default(), &object).await.map(drop)
             }
@@ -103,7 +104,8 @@ impl Inventory<'_> {
 async fn write_cluster(hub: &Client, name: &str, write: Write) -> Result<()> {
     let (method, name, media, body) = match write {
         Write::Create(mut object) => {
-            (object["apiVersion"], object["kind"]) = (json!(Cluster::INFO.api_version()), json!(Cluster::INFO.kind));
+            object["apiVersion"] = json!(Cluster::INFO.api_version());
+            object["kind"] = json!(Cluster::INFO.kind);
             (Method::POST, None, JSON, object)
         }
         Write::Patch(patch) | Write::PatchStatus(patch) => (Method::PATCH, Some(name), MERGE_PATCH, patch),
@@ -134,13 +136,15 @@ async fn carry_out(plan: Plan, kind: &str, send: impl AsyncFn(&str, Write) -> Re
 }
 
 async fn pass(options: &Options, hub: &Path, cluster: &Client) -> Result<BTreeSet<String>> {
-    let (kind, hub) = (discover(cluster).await?, client::connect(Some(hub.to_owned())).await?);
+    let kind = discover(cluster).await?;
+    let hub = client::connect(Some(hub.to_owned())).await?;
     let inventory =
         |namespace: &str| Inventory { api: Api::namespaced_with(cluster.clone(), namespace, &kind), kind: &kind };
     let clusters = objects::list::<Cluster>(&hub, "").await?;
     let mut problems = BTreeSet::new();
     if let Some(namespace) = &options.publish_profiles {
-        let (inventory, now) = (inventory(namespace), Timestamp::from_second(Timestamp::now().as_second())?);
+        let inventory = inventory(namespace);
+        let now = Timestamp::from_second(Timestamp::now().as_second())?;
         let plan = cluster_profiles::publish(&options.manager, &clusters, &inventory.list().await?, now);
         problems = carry_out(plan, KIND, async |name, write| inventory.write(name, write).await).await;
     }
@@ -148,7 +152,8 @@ async fn pass(options: &Options, hub: &Path, cluster: &Client) -> Result<BTreeSe
     for namespace in &options.import_profiles {
         profiles.extend(inventory(namespace).list().await?);
     }
-    let (namespaces, selector) = (&options.import_profiles, options.import_selector.as_ref());
+    let namespaces = &options.import_profiles;
+    let selector = options.import_selector.as_ref();
     let plan =
         cluster_profiles::import(Import { manager: &options.manager, namespaces, selector }, &clusters, &profiles);
     problems.extend(carry_out(plan, "Cluster", async |name, write| write_cluster(&hub, name, write).await).await);

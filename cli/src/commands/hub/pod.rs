@@ -106,7 +106,8 @@ pub(super) async fn run(options: Options) -> Result<()> {
     let separate_teams = options.separate_teams;
     let pod =
         Pod { cluster, data_dir: hub.data_dir.clone(), listen, advertise, service, peers, secret, separate_teams };
-    let (mut stop, mut reason) = (std::pin::pin!(shutdown_signal()?), String::new());
+    let mut stop = std::pin::pin!(shutdown_signal()?);
+    let mut reason = String::new();
     if run::is_hub(&pod.data_dir)
         && let Err(error) = Box::pin(pod.recover_if_asked()).await
     {
@@ -195,7 +196,9 @@ impl Pod {
         let kubeconfig = self.read_secret().await?.data.unwrap_or_default().remove(IN_CLUSTER).map(|bytes| bytes.0);
         let is_running = self.is_any_hub_running().await;
         let is_first = self.name().ends_with("-0");
-        let (data_dir, listen, advertise) = (self.data_dir.clone(), self.listen, Some(self.advertise.clone()));
+        let data_dir = self.data_dir.clone();
+        let listen = self.listen;
+        let advertise = Some(self.advertise.clone());
         match (kubeconfig, restore) {
             (_, Some(Restore { file, password })) if is_first && !is_running => {
                 snapshot::restore(file, &password, data_dir, listen, advertise, snapshot::SETTLE).await?;
@@ -205,7 +208,8 @@ impl Pod {
                 joined.map_err(|error| self.explain(error))?;
             }
             (None, _) if is_first && !is_running => {
-                let (trust_domain, separate_teams) = (trust_domain.clone(), self.separate_teams);
+                let trust_domain = trust_domain.clone();
+                let separate_teams = self.separate_teams;
                 run::init(InitOptions { data_dir, listen, advertise, trust_domain, etcd: None, separate_teams })?;
                 tracing::info!("created a new fleet");
             }
@@ -242,13 +246,17 @@ impl Pod {
 
     /// Stores the kubeconfigs at the start, after a rotation of the CA, and before they expire.
     async fn keep_kubeconfigs(&self, public: &str) -> Infallible {
-        let (mut stored, mut failing_since) = (None, None);
+        let mut stored = None;
+        let mut failing_since = None;
         loop {
             let directory = DataDirectory::new(&self.data_dir);
             let trust = (directory.certificates().ok(), directory.authority().ok().map(|active| active.spki_pin()));
             if stored.as_ref().is_none_or(|(old, at): &(_, Instant)| *old != trust || at.elapsed() > RENEW_AFTER) {
                 match self.store_kubeconfigs(public).await {
-                    Ok(()) => (stored, failing_since) = (Some((trust, Instant::now())), None),
+                    Ok(()) => {
+                        stored = Some((trust, Instant::now()));
+                        failing_since = None;
+                    }
                     // Storing fails for some seconds while a hub starts, so warn only if the failure lasts.
                     Err(error) if failing_since.get_or_insert_with(Instant::now).elapsed() > REMOVAL_TIMEOUT => {
                         tracing::warn!("the administrator's kubeconfig is not stored: {error:#}");
@@ -263,7 +271,8 @@ impl Pod {
 
     async fn store_kubeconfigs(&self, public: &str) -> Result<()> {
         let kubeconfig = |address: &str| run::admin_kubeconfig(&self.data_dir, &format!("https://{address}"));
-        let (public, in_cluster) = (kubeconfig(public)?, kubeconfig(&self.service)?);
+        let public = kubeconfig(public)?;
+        let in_cluster = kubeconfig(&self.service)?;
         // Only a hub that knows a leader may overwrite the kubeconfigs, so try the new one against this hub first.
         let file = tempfile::NamedTempFile::new().context("making a temporary file")?;
         write_private(file.path(), &in_cluster)?;

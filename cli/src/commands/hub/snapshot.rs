@@ -130,7 +130,9 @@ pub(super) async fn restore(
 ) -> Result<RestoreReport> {
     let password = read_password(password)?;
     let restore_with = move |password| {
-        let (file, data_dir, advertise) = (file.clone(), data_dir.clone(), advertise.clone());
+        let file = file.clone();
+        let data_dir = data_dir.clone();
+        let advertise = advertise.clone();
         snapshot::restore(RestoreOptions { file, password, data_dir, listen, advertise, settle })
     };
     let restore = move || match (restore_with(password.value), password.untrimmed) {

@@ -30,7 +30,8 @@ impl Fingerprint {
 
 /// Runs a statement and returns the fingerprint of its rows, without keeping them.
 pub(super) fn fingerprint(statement: &mut Statement<'_>) -> Result<u64, Failure> {
-    let (width, mut fingerprint) = (statement.column_count(), Fingerprint::default());
+    let width = statement.column_count();
+    let mut fingerprint = Fingerprint::default();
     let mut rows = statement.raw_query();
     while let Some(row) = rows.next()? {
         for at in 0..width {

@@ -35,7 +35,8 @@ pub(super) struct Outages(Mutex<Option<(u64, Connection)>>);
 impl Outages {
     /// Lists the pending outages. Blocks the thread briefly.
     pub(super) fn pending(&self, source: &dyn CatalogSource) -> Result<Vec<PendingOutage>, QueryError> {
-        let (mut kept, generation) = (self.0.locked(), source.generation());
+        let mut kept = self.0.locked();
+        let generation = source.generation();
         let mut read = || {
             let connection = match kept.take() {
                 Some((known, connection)) if known == generation => connection,

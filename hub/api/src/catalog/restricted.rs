@@ -324,7 +324,8 @@ fn problem(context: &AuthContext<'_>, window: Option<&FilterViews>) -> Option<St
         AuthAction::Select | AuthAction::Recursive => None,
         AuthAction::Read { table_name, column_name } => {
             // SQLite passes some names as the statement spells them.
-            let (table, accessor) = (table_name.to_ascii_lowercase(), context.accessor.map(str::to_ascii_lowercase));
+            let table = table_name.to_ascii_lowercase();
+            let accessor = context.accessor.map(str::to_ascii_lowercase);
             let in_main = context.database_name.is_some_and(|name| name.eq_ignore_ascii_case("main"));
             let may = match window {
                 None => may_read(accessor.as_deref(), &table, column_name),

@@ -70,7 +70,8 @@ impl RowFilter {
         let mut objects = BTreeMap::new();
         for rows in TABLES.iter().flat_map(|table| table.rows) {
             objects.entry((rows.group, rows.resource)).or_insert_with(|| {
-                let (listed, got) = (reach(Verb::List, rows, ""), reach(Verb::Get, rows, ""));
+                let listed = reach(Verb::List, rows, "");
+                let got = reach(Verb::Get, rows, "");
                 // The right to `get` every object does not include the right to learn the objects' names.
                 let named = got.entries().filter(|(_, name)| !name.is_empty());
                 let entries = listed.entries().filter(|(_, name)| name.is_empty()).chain(named);
@@ -156,8 +157,10 @@ impl FilterViews {
             }
         }
         for table in TABLES.iter().filter(|table| table.stored) {
-            let (name, hidden) = (table.name, views.hidden(table.name));
-            let (rows, shown) = (views.visible_rows(table, visible), table.view_of(&hidden));
+            let name = table.name;
+            let hidden = views.hidden(table.name);
+            let rows = views.visible_rows(table, visible);
+            let shown = table.view_of(&hidden);
             connection
                 .execute_batch(&format!("CREATE TEMP VIEW {hidden} AS {rows}; CREATE TEMP VIEW {name} AS {shown}"))?;
         }

@@ -35,7 +35,8 @@ fn write_catalog(path: &Path, clusters: i64) {
     for table in TABLES.iter().filter(|table| table.stored) {
         let typed = table.columns.iter().map(|column| format!("\"{}\" {}", column.name, column.kind.declared()));
         let typed = typed.collect::<Vec<_>>().join(", ");
-        let (name, view) = (table.name, table.view_of(&format!("fv_row_{}", table.name)));
+        let name = table.name;
+        let view = table.view_of(&format!("fv_row_{}", table.name));
         db.execute_batch(&format!(
             "CREATE TABLE fv_row_{name} (fv_key BLOB NOT NULL, {typed}); CREATE VIEW {name} AS {view};"
         ))
@@ -295,9 +296,11 @@ async fn two_users_with_many_slow_statements_leave_a_connection_to_others() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, _) = engine_with(dir.path(), Limits { connections: 4, ..small() });
     let budget = fluvial_base::memory::MemoryBudget::default();
-    let (mut releases, mut statements) = (Vec::new(), Vec::new());
+    let mut releases = Vec::new();
+    let mut statements = Vec::new();
     for user in ["ann", "ann", "ann", "eve", "eve", "eve"] {
-        let ((release, held), own) = (std::sync::mpsc::channel::<()>(), engine.for_user(budget.account(user)));
+        let (release, held) = std::sync::mpsc::channel::<()>();
+        let own = engine.for_user(budget.account(user));
         let mut statement = Box::pin(async move {
             own.read("SELECT 1", &RowFilter::All, Arc::default(), move |_| Ok(held.recv().is_err())).await
         });

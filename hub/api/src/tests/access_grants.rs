@@ -65,7 +65,8 @@ async fn a_user_gets_nothing_that_is_reserved_for_administrators() {
     let bucket =
         |cloud| json!({ "spec": { "mounts": [{ "mountPoint": "s3://bucket", "path": "/", "cloud": cloud }] } });
     let label = |key: &str| json!({ "metadata": { "labels": { key: "gold" } } });
-    let (ours, namespace) = (&*format!("{DATASETS}/d"), &*format!("{NAMESPACES}/default"));
+    let ours = &*format!("{DATASETS}/d");
+    let namespace = &*format!("{NAMESPACES}/default");
     for (method, path, body, code, message) in [
         ("POST", DATASETS, forged, 403, "folder /srv/in"),
         ("PATCH", ours, label("tier"), 200, ""),

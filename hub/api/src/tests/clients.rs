@@ -14,7 +14,8 @@ async fn apply(hub: &Hub, path: &str, manager: &str, body: &Value) -> Reply {
 // Promise: hubs/field-owners
 #[tokio::test]
 async fn apply_prunes_its_own_fields_and_conflicts_on_those_of_others() {
-    let (hub, path) = (Hub::start().await, format!("{CLUSTERS}/c"));
+    let hub = Hub::start().await;
+    let path = format!("{CLUSTERS}/c");
     let labels = |labels: Value| json!({ "metadata": { "labels": labels } });
     let first = labels(json!({ "own": "1", "shared": "1", "edited": "1" }));
     apply(&hub, &path, "a&dryRun=All", &first).await.ok(201);
@@ -50,7 +51,8 @@ async fn apply_prunes_its_own_fields_and_conflicts_on_those_of_others() {
 // Promise: hubs/field-owners
 #[tokio::test]
 async fn apply_creates_only_with_the_permission_to_create() {
-    let (hub, rbac) = (Hub::start().await, "/apis/rbac.authorization.k8s.io/v1");
+    let hub = Hub::start().await;
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
     hub.populate().await;
     let rules = json!({ "rules": [{ "verbs": ["patch"], "apiGroups": ["*"], "resources": ["*"] }] });
     apply(&hub, &format!("{rbac}/clusterroles/r"), "a", &rules).await.ok(201);
@@ -70,7 +72,8 @@ async fn apply_creates_only_with_the_permission_to_create() {
 // Promise: hubs/patches
 #[tokio::test]
 async fn scale_changes_only_the_replica_count() {
-    let (hub, runtimes) = (Hub::start().await, "/apis/fluvial.io/v1alpha1/namespaces/default/nodecacheruntimes");
+    let hub = Hub::start().await;
+    let runtimes = "/apis/fluvial.io/v1alpha1/namespaces/default/nodecacheruntimes";
     hub.post(runtimes, &json!({ "metadata": { "name": "r" }, "spec": { "replicas": 1 } })).await.ok(201);
     let path = format!("{runtimes}/r/scale");
     let stale = hub.get(&path).await.ok(200);

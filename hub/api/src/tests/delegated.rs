@@ -60,7 +60,8 @@ async fn a_flow_is_started_only_with_the_rights_of_its_steps_and_stopped_without
 async fn a_guests_mount_ends_however_its_share_does() {
     let hub = Hub::with_roles().await;
     hub.populate().await;
-    let (rbac, mounts) = (format!("{RBAC}/namespaces/default"), format!("{IN_DEFAULT}/datasetmounts"));
+    let rbac = format!("{RBAC}/namespaces/default");
+    let mounts = format!("{IN_DEFAULT}/datasetmounts");
     let mount = |name: &str| {
         let spec =
             json!({ "dataset": "d", "cluster": "onprem", "directory": format!("/mnt/{name}"), "readOnly": true });
@@ -71,11 +72,13 @@ async fn a_guests_mount_ends_however_its_share_does() {
     let gone = json!([{ "apiVersion": "data.fluid.io/v1alpha1", "kind": "Dataset", "name": "gone", "uid": "1" }]);
     for name in ["subject", "binding", "role", "owner"] {
         hub.post(&format!("{rbac}/roles"), &json!({ "metadata": { "name": name }, "rules": rules })).await.ok(201);
-        let (role, subjects) = (json!({ "kind": "Role", "name": name }), json!([{ "kind": "Group", "name": "team" }]));
+        let role = json!({ "kind": "Role", "name": name });
+        let subjects = json!([{ "kind": "Group", "name": "team" }]);
         let share = json!({ "metadata": { "name": name }, "roleRef": role, "subjects": subjects });
         hub.post(&format!("{rbac}/rolebindings"), &share).await.ok(201);
         hub.send(by("guest", "POST", &mounts, &mount("d-guest"))).await.ok(201);
-        let (share, guests) = (format!("{rbac}/rolebindings/{name}"), format!("{mounts}/d-guest"));
+        let share = format!("{rbac}/rolebindings/{name}");
+        let guests = format!("{mounts}/d-guest");
         hub.merge(&share, &json!({ "metadata": { "ownerReferences": gone } })).await.ok(200);
         hub.get(&guests).await.ok(200);
         match name {
@@ -93,7 +96,8 @@ async fn a_guests_mount_ends_however_its_share_does() {
 async fn the_fleets_keys_need_the_rights_to_both_storages_and_secrets() {
     let hub = Hub::with_roles().await;
     let system = format!("{NAMESPACES}/fluvial-system");
-    let (secrets, secret) = (format!("{system}/secrets"), json!({ "metadata": { "name": "keys" } }));
+    let secrets = format!("{system}/secrets");
+    let secret = json!({ "metadata": { "name": "keys" } });
     allow(&hub, "storages").await;
     hub.send(by("ann", "POST", &secrets, &secret)).await.ok(403);
     for (user, created, read) in [("ann", 201, 200), ("bob", 403, 403)] {

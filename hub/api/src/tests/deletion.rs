@@ -179,8 +179,10 @@ async fn deleting_a_user_revokes_the_certificates_even_if_dependents_are_orphane
 #[tokio::test]
 async fn deleting_a_user_revokes_a_certificate_from_a_hub_whose_clock_is_ahead() {
     use fluvial_hub_core::revocations::{record_issue, user_revocation};
-    let (hub, users) = (Hub::start().await, "/apis/fluvial.io/v1alpha1/users");
-    let (store, now) = (&*hub.state.objects.store, Timestamp::now());
+    let hub = Hub::start().await;
+    let users = "/apis/fluvial.io/v1alpha1/users";
+    let store = &*hub.state.objects.store;
+    let now = Timestamp::now();
     let ahead = now + SignedDuration::from_hours(1);
     hub.post(users, &json!({ "metadata": { "name": "bob" } })).await.ok(201);
     let bob = fluvial_certs::Identity::User { name: "bob".into(), groups: Vec::new() };

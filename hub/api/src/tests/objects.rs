@@ -153,7 +153,8 @@ async fn concurrent_patches_all_land() {
     hub.post(DATASETS, &dataset("d")).await.ok(201);
     let path = format!("{DATASETS}/d");
     let patches = (0..6).map(|i| {
-        let (hub, path) = (&hub, path.clone());
+        let hub = &hub;
+        let path = path.clone();
         async move { hub.merge(&path, &json!({ "metadata": { "labels": { format!("l{i}"): "x" } } })).await.ok(200) }
     });
     futures::future::join_all(patches).await;

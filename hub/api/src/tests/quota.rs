@@ -12,7 +12,8 @@ use super::harness::Hub;
 #[tokio::test]
 async fn objects_beyond_the_stores_counting_limit_are_counted() {
     let hub = Hub::start().await;
-    let (objects, info) = (&hub.state.objects, &Dataset::INFO);
+    let objects = &hub.state.objects;
+    let info = &Dataset::INFO;
     let batches = REMAINING_CAP / 100 + 1;
     for batch in 0..batches {
         let put = |number| Op::Put { key: info.key("many", &format!("d{batch}-{number}")), value: b"0".to_vec() };

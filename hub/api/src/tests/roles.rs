@@ -288,7 +288,8 @@ async fn new_user_is_limited_to_groups_the_creator_may_impersonate() {
 // Promise: security/rbac
 #[tokio::test]
 async fn a_stored_default_role_gets_its_rules_back_unless_autoupdate_is_off() {
-    let (hub, view) = (Hub::with_roles().await, format!("{RBAC}/clusterroles/view"));
+    let hub = Hub::with_roles().await;
+    let view = format!("{RBAC}/clusterroles/view");
     let rules = json!([{ "verbs": ["get"], "apiGroups": ["other"], "resources": ["things"] }]);
     for (autoupdate, is_restored) in [("false", false), ("true", true)] {
         let patch = json!({ "metadata": { "annotations": { AUTOUPDATE: autoupdate } }, "rules": rules });

@@ -92,7 +92,9 @@ async fn manual_has_the_hubs_answer_for_every_source_and_engine() {
 #[tokio::test]
 async fn only_the_write_that_makes_a_pair_unservable_is_refused() {
     let hub = Hub::start().await;
-    let (alluxio, juicefs, set) = (runtimes("AlluxioRuntime"), runtimes("JuiceFSRuntime"), format!("{DATASETS}/set"));
+    let alluxio = runtimes("AlluxioRuntime");
+    let juicefs = runtimes("JuiceFSRuntime");
+    let set = format!("{DATASETS}/set");
     let runtime = json!({ "metadata": { "name": "set" }, "spec": {} });
     hub.post(DATASETS, &with_source("set", "file")).await.ok(201);
     hub.post(&alluxio, &runtime).await.ok(201);

@@ -74,7 +74,8 @@ async fn a_share_shows_the_rows_of_one_dataset() {
     share(&hub, "ann", "d", &["datasets"]).await;
     give(&hub, "default", "view", "cid").await;
     for name in TABLES.iter().map(|table| table.name) {
-        let (all, count) = (format!("SELECT * FROM {name}"), format!("SELECT count(*) FROM {name}"));
+        let all = format!("SELECT * FROM {name}");
+        let count = format!("SELECT count(*) FROM {name}");
         assert_eq!([rows(&hub, "bob", &all).await, rows(&hub, "bob", &count).await], ["", "0"], "{name}");
         let shared = rows(&hub, "ann", &all).await;
         let is_shown = ["datasets", "sources", "versions", "lineage", "copies", "homes"].contains(&name);

@@ -36,7 +36,8 @@ async fn a_runtime_is_an_administrators_until_somebody_else_reconfigures_its_eng
     let hub = Hub::with_roles().await;
     give(&hub, "default", "edit", "ann").await;
     let runtimes = DATASETS.replace("datasets", "juicefsruntimes");
-    let (runtime, dataset) = (format!("{runtimes}/d"), format!("{DATASETS}/d"));
+    let runtime = format!("{runtimes}/d");
+    let dataset = format!("{DATASETS}/d");
     let option = json!({ "name": "metaurl", "valueFrom": { "secretKeyRef": { "name": "used", "key": "url" } } });
     let spec = json!({ "mounts": [{ "mountPoint": "juicefs:///", "encryptOptions": [option] }] });
     hub.post(DATASETS, &json!({ "metadata": { "name": "d" }, "spec": spec })).await.ok(201);

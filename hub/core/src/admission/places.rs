@@ -65,7 +65,8 @@ pub(crate) async fn check(
     if needs.is_empty() && !declares {
         return Ok(());
     }
-    let (grants, namespace) = (load(objects).await?, stored::meta(object, "namespace"));
+    let grants = load(objects).await?;
+    let namespace = stored::meta(object, "namespace");
     let checked = match origin {
         // A cluster can name any namespace, so its refusal must not list the places that the namespace may use.
         Origin::Cluster(_) => grants.check(namespace, &needs),
@@ -85,7 +86,8 @@ async fn check_labels(
     old: Option<&Value>,
 ) -> Result<(), AdmissionError> {
     let labels = |object: &Value| labels_of(object.to_string().as_bytes());
-    let (old, new) = (old.map(labels).unwrap_or_default(), labels(object));
+    let old = old.map(labels).unwrap_or_default();
+    let new = labels(object);
     if old == new {
         return Ok(());
     }

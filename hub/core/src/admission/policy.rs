@@ -55,7 +55,8 @@ async fn permit<O: HubOperation>(
     operation: &Value,
     old: Option<&Value>,
 ) -> Result<(), AdmissionError> {
-    let (operation, old) = (O::from_value(operation)?, old.map(O::from_value).transpose()?);
+    let operation = O::from_value(operation)?;
+    let old = old.map(O::from_value).transpose()?;
     let mut targets = operation.writes_to().map_err(|why| forbidden(why.to_owned()))?;
     // Only new targets are checked, so that an operation can still be changed after it has lost access to its target.
     let known = old.as_ref().and_then(|old| old.writes_to().ok()).unwrap_or_default();

@@ -36,7 +36,8 @@ pub(super) async fn find_missing(
     if !is::<DataFlow>(info) {
         return Box::pin(check_in_any_order(objects, info, object)).await;
     }
-    let (flow, mut missing) = (DataFlow::from_value(object)?, Vec::new());
+    let flow = DataFlow::from_value(object)?;
+    let mut missing = Vec::new();
     // Check only the steps without dependencies, because earlier steps may create what later steps name. Each step is
     // checked again when it starts.
     for step in &flow.spec.steps {
@@ -164,7 +165,8 @@ async fn check_migrate(objects: &Objects, migrate: &DataMigrate) -> Result<Admit
     let (namespace, name) = migrate.dataset().unwrap_or_default();
     let dataset = require::<Dataset>(objects, namespace, name, &dataset_at, &mut errors, &mut admitted).await?;
     for (named, at) in migrate.storage_fields() {
-        let (target, storage_at) = (&named.name, at.key("name"));
+        let target = &named.name;
+        let storage_at = at.key("name");
         let Some(storage) =
             require::<Storage>(objects, grantee(&migrate.metadata), target, &storage_at, &mut errors, &mut admitted)
                 .await?

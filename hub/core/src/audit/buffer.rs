@@ -107,7 +107,8 @@ impl AuditBuffer {
     fn due(&self) -> Vec<Entry> {
         let now = Instant::now();
         let mut state = self.state();
-        let (known, unauthenticated) = (state.known.left(now), state.unauthenticated.left(now));
+        let known = state.known.left(now);
+        let unauthenticated = state.unauthenticated.left(now);
         let due = state.waiting.take(known as usize, unauthenticated as usize);
         let without = due.iter().filter(|entry| entry.user.is_empty()).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -144,7 +145,8 @@ mod tests {
         assert_eq!(budget.left(start + Duration::from_secs(4)), 1);
         assert_eq!(budget.left(start + Duration::from_secs(64)), 16);
         // A day-long flood at the maximum allowed rate.
-        let (mut written, mut now) = (0, start);
+        let mut written = 0;
+        let mut now = start;
         for _ in 0..24 * 3600 {
             now += FLUSH_INTERVAL;
             let left = budget.left(now);

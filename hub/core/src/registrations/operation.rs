@@ -44,7 +44,8 @@ impl Registrar<'_> {
         let desired = || -> Result<O, ApiError> {
             registration.object(self.cluster).map_err(|error| ApiError::BadRequest(error.to_string()))
         };
-        let (key, offered) = (key(self.cluster, &registration.namespace, &registration.name), registration.digest());
+        let key = key(self.cluster, &registration.namespace, &registration.name);
+        let offered = registration.digest();
         for _ in 0..MAX_ATTEMPTS {
             let record = self.objects.store.get(&key, Consistency::Linearizable).await?;
             let known = record.and_then(|record| {
@@ -78,7 +79,8 @@ impl Registrar<'_> {
 
     /// Passes the operation through admission. Returns it with the fields that admission has filled in.
     async fn admit<O: HubOperation>(&self, operation: &O, old: Option<&O>) -> Result<(O, Admitted), ApiError> {
-        let (kind, origin) = (Kind::of::<O>(), Origin::Cluster(self.cluster));
+        let kind = Kind::of::<O>();
+        let origin = Origin::Cluster(self.cluster);
         let mut object = operation.to_value().map_err(no_json)?;
         let old = old.map(O::to_value).transpose().map_err(no_json)?;
         let admitted = admission::admit(self.objects, &kind, &mut object, old.as_ref(), origin).await;
@@ -160,6 +162,7 @@ fn with_spec_of<O: HubOperation>(existing: &O, desired: &O) -> Result<O, ApiErro
 
 /// The status reported for an operation that was deleted on the hub.
 fn deleted() -> Value {
-    let (phase, message) = (OperationPhase::Cancelled, "it was deleted on the hub");
+    let phase = OperationPhase::Cancelled;
+    let message = "it was deleted on the hub";
     serde_json::json!({ "phase": phase, "reason": "Deleted", "message": message })
 }

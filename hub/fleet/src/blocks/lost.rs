@@ -43,7 +43,8 @@ impl Repairs {
     pub async fn ask_agents(&self, agents: &Registry, hashes: &[BlockHash]) -> Vec<Bytes> {
         let names = hashes.iter().map(|hash| Bytes::copy_from_slice(hash.as_bytes())).collect();
         let ask = v1::Ask { id: 0, question: Some(v1::ask::Question::FindBlocks(v1::BlockNames { hashes: names })) };
-        let (mut clusters, last) = (agents.clusters(), self.last_cluster.locked().clone());
+        let mut clusters = agents.clusters();
+        let last = self.last_cluster.locked().clone();
         clusters.sort_by_key(|cluster| *cluster != last);
         let ask = &ask;
         let call = |cluster: String| async move { (agents.ask(&cluster, ask.clone()).await, cluster) };

@@ -211,7 +211,8 @@ async fn keep_sweeping(blocks: &Blocks, objects: &Objects, dropped: &Dropped) {
 
 /// Fetches the missing blocks of all versions and deletes unneeded blocks. Returns the number deleted.
 async fn collect_blocks(blocks: &Blocks, objects: &Objects, dropped: &Dropped) -> Result<usize, MaintenanceError> {
-    let (mut stored, now) = (HashSet::new(), clock::for_deletions());
+    let mut stored = HashSet::new();
+    let now = clock::for_deletions();
     // All pages are read at one revision, so a root that moves to an earlier page is not missed.
     visit_all(&*objects.store, "", Consistency::Linearizable, |page| {
         stored.extend(page.iter().flat_map(|kv| roots_in(&kv.value)).map(|root| root.block()));
@@ -292,7 +293,8 @@ mod tests {
             create_revision: Revision(1),
             mod_revision: Revision(revision),
         };
-        let (previous, value) = (Some(naming(old, 1)), Some(naming(new, 2)));
+        let previous = Some(naming(old, 1));
+        let value = Some(naming(new, 2));
         let store = Arc::new(OneChange(Arc::new(Event { revision: Revision(2), key, value, previous })));
         let objects = Objects { store, vault: Arc::new(Vault::new(&DataKey::new([7; _]))) };
         let dropped = Dropped::default();
@@ -344,7 +346,8 @@ mod tests {
 
     #[test]
     fn a_root_counts_as_dropped_until_a_sweep_has_seen_it_expired() {
-        let (dropped, start) = (Dropped::default(), SystemTime::UNIX_EPOCH);
+        let dropped = Dropped::default();
+        let start = SystemTime::UNIX_EPOCH;
         let [old, kept, new] = ["a", "b", "c"].map(|digit| digit.repeat(DIGITS).parse::<Root>().unwrap());
         dropped.note(&[old, kept], &[kept, new], start);
         let later = start + 2 * DROPPED_GRACE_PERIOD;

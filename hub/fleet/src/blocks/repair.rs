@@ -60,7 +60,8 @@ async fn keep_repairing(blocks: &Blocks, objects: &Objects) {
 
 /// The datasets that follow the key `after`.
 async fn page(objects: &Objects, after: Option<String>) -> Result<Vec<KeyValue>, MaintenanceError> {
-    let (prefix, consistency) = (Dataset::INFO.prefix(), Consistency::Stale);
+    let prefix = Dataset::INFO.prefix();
+    let consistency = Consistency::Stale;
     let request = ListRequest { prefix, after, limit: Some(PAGE), consistency, ..ListRequest::default() };
     Ok(objects.store.list(request).await?.items)
 }
@@ -78,7 +79,8 @@ async fn has_first_roots(blocks: &Blocks, objects: &Objects) -> Result<bool, Mai
 
 /// Fetches the missing blocks of all datasets' versions, and returns the datasets that still lack some.
 async fn repair(blocks: &Blocks, objects: &Objects) -> Result<Vec<String>, MaintenanceError> {
-    let (mut lost, mut after) = (Vec::new(), None);
+    let mut lost = Vec::new();
+    let mut after = None;
     loop {
         let datasets = page(objects, after).await?;
         let Some(last) = datasets.last() else { return Ok(lost) };

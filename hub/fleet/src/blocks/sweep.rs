@@ -65,7 +65,8 @@ fn find_unused(local: &Local, roots: Roots) -> io::Result<(HashSet<BlockHash>, V
         })?;
     }
 
-    let (mut unused, mut unreported) = (Vec::new(), Vec::new());
+    let mut unused = Vec::new();
+    let mut unreported = Vec::new();
     local.database.for_each(|hash, touched| {
         if !needed.contains(&hash) {
             let is_dropped = dropped_at.get(&hash).is_some_and(|time| touched <= *time);

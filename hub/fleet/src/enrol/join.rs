@@ -99,7 +99,8 @@ impl Joins {
         origin: &Origin,
         peer: &Peer,
     ) -> Result<Option<v1::JoinResponse>, Status> {
-        let (objects, now) = (&self.objects, self.issuer.clock.now());
+        let objects = &self.objects;
+        let now = self.issuer.clock.now();
         let key_hash = || self.issuer.read(&request.csr).map(|csr| csr.key_hash());
         let credential = if let Ok(token) = request.token.parse::<JoinToken>() {
             let stored = objects.get::<kinds::JoinToken>("", token.id(), Consistency::Linearizable).await;
@@ -311,7 +312,8 @@ impl Joins {
             }
             Admitted::Node { cluster, name } => {
                 response.certificate = self.issuer.issue(csr, &identity, None, origin).await?;
-                (response.cluster, response.node) = (cluster, name);
+                response.cluster = cluster;
+                response.node = name;
             }
             Admitted::Hub { id, address } => {
                 response.certificate = self.issuer.issue(csr, &identity, Some(&address), origin).await?;

@@ -54,8 +54,10 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_then_one_a_second() {
-        let (rate, start) = (JoinRate::default(), Instant::now());
-        let (guesser, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let rate = JoinRate::default();
+        let start = Instant::now();
+        let guesser = IpAddr::from([10, 0, 0, 1]);
+        let other = IpAddr::from([10, 0, 0, 2]);
         for _ in 0..BURST {
             assert_eq!(rate.take(guesser, start), Ok(()));
         }

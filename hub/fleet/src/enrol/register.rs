@@ -42,7 +42,8 @@ pub(super) struct Credential {
 impl Credential {
     /// The credential of a reusable token. `None` if the token is not reusable or its secret is wrong.
     pub(super) fn of_token(stored: &kinds::JoinToken, presented: &JoinToken, key_hash: String) -> Option<Self> {
-        let (policy, hash) = (stored.spec.policy.clone()?, stored.spec.secret_hash.strip_prefix(REUSABLE)?);
+        let policy = stored.spec.policy.clone()?;
+        let hash = stored.spec.secret_hash.strip_prefix(REUSABLE)?;
         let credential = format!("jointoken/{}", stored.metadata.name);
         let applicant = Applicant { credential, issuer: String::new(), key_hash };
         let uid = stored.metadata.uid.clone();
@@ -115,7 +116,8 @@ impl Registration<'_> {
 
     /// One attempt to register the cluster. Returns `None` after a conflict or an unknown outcome.
     async fn attempt(&self, name: &str) -> Result<Option<Approval>, Status> {
-        let (objects, Credential { applicant, policy, uid, token }) = (self.objects, &self.credential);
+        let objects = self.objects;
+        let Credential { applicant, policy, uid, token } = &self.credential;
         let read = async |key: &str| objects.store.get(key, Consistency::Linearizable).await.map_err(unavailable);
         let list_key = format!("{REGISTERED}{uid}");
         let list = read(&list_key).await?;
@@ -154,7 +156,8 @@ impl Registration<'_> {
         txn.audit.push(entry);
         match objects.txn(txn).await {
             Ok(TxnOutcome::Committed { .. }) => {
-                let (credential, approval) = (&applicant.credential, decision.approval);
+                let credential = &applicant.credential;
+                let approval = decision.approval;
                 tracing::info!(
                     cluster = name,
                     credential,

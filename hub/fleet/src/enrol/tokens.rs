@@ -63,7 +63,8 @@ fn checked(request: &TokenRequest) -> Result<SignedDuration, TokenError> {
     let (default, max) = match (request.cluster.as_str(), request.hub, &request.policy) {
         ("", true, None) => (TOKEN_LIFETIME, TOKEN_LIFETIME_MAX),
         ("", false, Some(policy)) => {
-            let (at, mut errors) = (Path::root("policy"), FieldErrors::default());
+            let at = Path::root("policy");
+            let mut errors = FieldErrors::default();
             policy.validate(&at, &mut errors);
             if policy.names.is_empty() {
                 errors.required(&at.key("names"), "the names that clusters may take, or *");

@@ -142,7 +142,8 @@ async fn reconcile_once(objects: &Objects, key: SharedKey, clock: &SharedClock) 
     match step {
         Step::Wait(reasons) => tracing::trace!(%key, ?reasons, "key rotation is waiting"),
         Step::Change(next) => {
-            let (from, to) = (rotation.phase, next.phase);
+            let from = rotation.phase;
+            let to = next.phase;
             if change(objects, key, revision, &next).await? && from != to {
                 tracing::info!(%key, phase = ?to, "key rotation advanced");
             }

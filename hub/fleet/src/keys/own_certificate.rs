@@ -76,7 +76,8 @@ impl OwnCertificate {
         clock: SharedClock,
         lifetime: Duration,
     ) -> Result<Self, RunError> {
-        let (trust, subject) = (keys.trust(), (&record, &more_names[..]));
+        let trust = keys.trust();
+        let subject = (&record, &more_names[..]);
         let bundle = if more_names.is_empty() {
             usable(&data_dir, &trust, subject, clock.now(), lifetime, AT_START)?
         } else {

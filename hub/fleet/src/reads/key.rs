@@ -50,7 +50,8 @@ impl Parent {
         }
         let leaf: &Arc<Verified> = extensions.get::<Peer>()?.verified.as_ref()?;
         let Identity::User { name, .. } = &leaf.identity else { return None };
-        let (serial, authority) = (leaf.serial.clone(), leaf.authority.map(SpkiPin::to_hex));
+        let serial = leaf.serial.clone();
+        let authority = leaf.authority.map(SpkiPin::to_hex);
         Some((Self::Certificate { user: name.clone(), serial, issued: leaf.issued_at, authority }, leaf.not_after))
     }
 }

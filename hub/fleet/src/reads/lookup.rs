@@ -15,7 +15,8 @@ use fluvial_raft::{Consistency, ListRequest};
 
 /// The root of the version that `reference` names, or of the current version if there is no reference.
 pub async fn resolve(objects: &Objects, dataset: &Dataset, reference: Option<&str>) -> Result<Root, ApiError> {
-    let (name, status) = (&dataset.metadata.name, dataset.status.as_ref());
+    let name = &dataset.metadata.name;
+    let status = dataset.status.as_ref();
     let Some(reference) = reference.filter(|text| !text.is_empty()) else {
         return status.and_then(|status| status.root.as_ref()?.parse().ok()).ok_or_else(|| ApiError::Unavailable {
             message: format!("dataset \"{name}\" has not been scanned yet: its contents are unknown"),

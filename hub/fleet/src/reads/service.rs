@@ -162,9 +162,11 @@ impl ReadService for ReadCalls {
         let cluster = sessions::caller(&request)?;
         let ListReadableRequest { access_key, namespace, prefix } = request.into_inner();
         let (_, caller) = self.authenticate(&access_key, &cluster)?;
-        let (all, of_namespaces) = (Dataset::INFO.prefix(), namespace.is_empty());
+        let all = Dataset::INFO.prefix();
+        let of_namespaces = namespace.is_empty();
         let prefix = if of_namespaces { format!("{all}{prefix}") } else { Dataset::INFO.key(&namespace, &prefix) };
-        let (mut names, mut after) = (BTreeSet::new(), None);
+        let mut names = BTreeSet::new();
+        let mut after = None;
         for _ in 0..MAX_PAGES {
             let request = ListRequest { prefix: prefix.clone(), after: after.take(), ..ListRequest::page(PAGE) };
             let page = self.objects.store.list(request).await.map_err(unavailable)?;

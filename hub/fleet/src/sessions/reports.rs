@@ -214,7 +214,8 @@ impl Writer<'_> {
         consistency: Consistency,
     ) -> Result<Option<Outcome>, StoreError> {
         let store = &self.context.objects.store;
-        let (assignment, key) = (assignment_key(self.cluster, id), report_key(self.cluster, id));
+        let assignment = assignment_key(self.cluster, id);
+        let key = report_key(self.cluster, id);
         let Some(assigned) = store.get(&assignment, consistency).await? else {
             return Ok((consistency == Consistency::Linearizable).then_some(Outcome::Obsolete));
         };

@@ -42,7 +42,8 @@ pub(super) async fn report(context: &SessionContext, cluster: &str, agent: &Agen
 }
 
 async fn record(context: &SessionContext, name: &str, agent: &AgentReport, reason: &str) -> Result<(), ObjectError> {
-    let (objects, now) = (&context.objects, context.issuer.clock.now());
+    let objects = &context.objects;
+    let now = context.issuer.clock.now();
     let last = last_event(objects, name).await?.unwrap_or_default();
     if last.last_timestamp.is_some_and(|at| now.duration_since(at).abs() < INTERVAL) {
         return Ok(());

@@ -159,7 +159,8 @@ impl Restoring {
     fn begin(contents: &Contents, staging: &Path, advertise: String) -> Result<Self, SnapshotError> {
         let now = SystemClock.now();
         let above = RestoredCounters::snapshot(contents.header.revision, contents.header.epoch, now);
-        let (data_dir, cluster) = (DataDirectory::new(staging), fresh_uid());
+        let data_dir = DataDirectory::new(staging);
+        let cluster = fresh_uid();
         let seed = Seed {
             dir: data_dir.store(),
             node_id: above.hub,
@@ -227,10 +228,11 @@ impl Restoring {
             // The former CA then stays trusted until it is retired.
             return if rotation.phase == Phase::Use { Ok(self.seeding.put(key, &object.value)?) } else { Ok(()) };
         }
-        let (epoch, age) = (self.above.epoch, self.age);
+        let epoch = self.above.epoch;
+        let age = self.age;
         let is_assignment = key.starts_with(ASSIGNMENTS);
-        let (is_dataset, is_repository) =
-            (key.starts_with(&Dataset::INFO.prefix()), key.starts_with(&BackupRepository::INFO.prefix()));
+        let is_dataset = key.starts_with(&Dataset::INFO.prefix());
+        let is_repository = key.starts_with(&BackupRepository::INFO.prefix());
         // An object that cannot be parsed was already broken in the store. It is copied unchanged, so that the other
         // objects can still be restored.
         let parsed = (is_assignment || is_dataset || is_repository).then(|| serde_json::from_slice(&object.value));

@@ -93,7 +93,8 @@ impl Saver {
         let first = ListRequest { consistency, ..ListRequest::page(PAGE) };
         let first = self.objects.store.list(first).await?;
         let (chunks, taken) = mpsc::channel(CHUNKS);
-        let (saver, runtime) = (self.clone(), Handle::current());
+        let saver = self.clone();
+        let runtime = Handle::current();
         fluvial_runtime::spawn_blocking(move || {
             let writer = ChunkWriter { chunks: chunks.clone(), runtime: runtime.clone(), waiting: BytesMut::new() };
             if let Err(error) = saver.write(writer, (derivation, key), epoch, first, &runtime, permit) {
@@ -135,7 +136,8 @@ impl Saver {
         }))?;
         let mut footer = Footer::default();
         let mut roots = Vec::new();
-        let (datasets, secrets) = (Dataset::INFO.prefix(), Secret::INFO.prefix());
+        let datasets = Dataset::INFO.prefix();
+        let secrets = Secret::INFO.prefix();
         // Write the objects first, and collect from the datasets the roots of the manifests whose blocks follow.
         let mut page = first;
         loop {

@@ -252,11 +252,13 @@ impl Datasets {
         }
         for home in old {
             let StorageUsage { homes, bytes } = self.usage.entry(home.storage.clone()).or_default();
-            (*homes, *bytes) = (homes.saturating_sub(1), bytes.saturating_sub(home.bytes));
+            *homes = homes.saturating_sub(1);
+            *bytes = bytes.saturating_sub(home.bytes);
         }
         for home in new {
             let StorageUsage { homes, bytes } = self.usage.entry(home.storage.clone()).or_default();
-            (*homes, *bytes) = (*homes + 1, bytes.saturating_add(home.bytes));
+            *homes += 1;
+            *bytes = bytes.saturating_add(home.bytes);
         }
         old.iter().chain(new).map(|home| home.storage.clone()).collect()
     }

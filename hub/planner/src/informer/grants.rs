@@ -11,7 +11,8 @@ impl InformerCache {
     /// Applies a write or a deletion to the grants. Call it for every key.
     pub(super) fn update_grants(&mut self, key: &str, value: Option<&[u8]>) {
         let grants = Arc::make_mut(&mut self.registry.grants);
-        let (was_open, namespaces) = (grants.is_open(), grants.namespaces.len());
+        let was_open = grants.is_open();
+        let namespaces = grants.namespaces.len();
         // Replanning is not needed while `open` allows everything, nor when a namespace is created or deleted, since it
         // is empty then.
         if grants.apply(key, value) && !(was_open && grants.is_open()) && grants.namespaces.len() == namespaces {

@@ -70,7 +70,8 @@ impl Places {
     /// The datasets with a source or copy whose path lies above, at or below `place`. Paths are compared as text, and
     /// only the first [`MAX_NEARBY_PLACES`] entries at each level, and below `place`, are considered.
     pub(crate) fn nested_with(&self, place: &Place) -> BTreeSet<&DatasetName> {
-        let (scope, path) = (scope(place), format!("{}/", place.path));
+        let scope = scope(place);
+        let path = format!("{}/", place.path);
         let inside = format!("{scope}{path}");
         let above = path.match_indices('/').map(|(end, _)| &inside[..=scope.len() + end]);
         let above =
@@ -81,7 +82,8 @@ impl Places {
 
     /// The datasets with a copy whose path, compared as text, lies above or at `place`.
     pub(crate) fn copies_around(&self, place: &Place) -> BTreeSet<&DatasetName> {
-        let (scope, path) = (scope(place), format!("{}/", place.path));
+        let scope = scope(place);
+        let path = format!("{}/", place.path);
         let keys = path.match_indices('/').map(|(end, _)| format!("{scope}{}", &path[..=end]));
         let entries =
             keys.flat_map(|key| self.from(&key).take_while(move |((at, ..), _)| **at == *key).take(MAX_NEARBY_PLACES));
@@ -119,7 +121,8 @@ mod tests {
 
     #[test]
     fn datasets_are_found_above_and_below_a_place_until_they_leave() {
-        let (mut places, mut entries) = (Places::default(), Vec::new());
+        let mut places = Places::default();
+        let mut entries = Vec::new();
         for (name, uri) in [
             ("top", "s3://bin"),
             ("a", "s3://bin/a"),

@@ -11,7 +11,8 @@ use super::{DatasetName, InformerCache, NamespacedName, Revisioned};
 
 impl InformerCache {
     pub(super) fn put_rule(&mut self, key: NamespacedName, at: Revisioned<CopyRule>) {
-        let (new, observed) = (at.value.spec.datasets.clone(), at.value.observed());
+        let new = at.value.spec.datasets.clone();
+        let observed = at.value.observed();
         let old = self.rules.put(key.clone(), at);
         if old.as_ref().is_none_or(|old| old.observed() != observed) {
             for choice in old.iter().map(|old| &old.spec.datasets).chain([&new]) {

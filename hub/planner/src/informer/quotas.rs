@@ -29,7 +29,8 @@ pub(crate) struct CacheShares {
 impl CacheShares {
     pub(crate) fn set(&mut self, dataset: &DatasetName, shares: Shares) {
         let sum = |shares: &Shares| shares.values().map(|share| share.bytes).sum::<u64>();
-        let (old, new) = (self.by_dataset.remove(dataset).as_ref().map_or(0, sum), sum(&shares));
+        let old = self.by_dataset.remove(dataset).as_ref().map_or(0, sum);
+        let new = sum(&shares);
         self.total = self.total.saturating_sub(old).saturating_add(new);
         self.has_freed |= new < old;
         if shares.values().any(|share| share.is_short) {

@@ -68,12 +68,14 @@ impl RuleQueue {
         (running, promised): (Vec<String>, Vec<(String, u64)>),
         requests: impl Iterator<Item = (&'a str, Urgency)>,
     ) -> Vec<bool> {
-        let (mut held, mut granted) = (Held { running, promised, waiting: Vec::new() }, Vec::new());
+        let mut held = Held { running, promised, waiting: Vec::new() };
+        let mut granted = Vec::new();
         for (storage, urgency) in requests {
             self.tickets += 1;
             let earlier = before.waiting.iter().find(|(waited_for, _)| waited_for == storage);
             let ticket = (urgency, earlier.map_or(self.tickets, |(_, (_, number))| *number));
-            let (queue, entry) = (self.of(storage), (ticket, dataset.clone()));
+            let queue = self.of(storage);
+            let entry = (ticket, dataset.clone());
             let has_slot = queue.running + queue.waiting.range(..&entry).take(SLOTS).count() < SLOTS;
             if has_slot {
                 held.running.push(storage.to_owned());

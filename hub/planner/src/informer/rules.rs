@@ -58,7 +58,8 @@ impl Rules {
 
     /// Records a rule. Returns the rule that it replaces, if any.
     pub(super) fn put(&mut self, key: NamespacedName, rule: Revisioned<CopyRule>) -> Option<CopyRule> {
-        let (old, choice) = (self.remove(&key), &rule.value.spec.datasets);
+        let old = self.remove(&key);
+        let choice = &rule.value.spec.datasets;
         if choice.selector.is_some() {
             self.selecting.insert(key.clone());
         }

@@ -137,7 +137,8 @@ impl DatasetWorkIndex {
         let id: Arc<str> = format!("cache/{}/{}/{}", dataset.namespace, dataset.name, dataset.uid).into();
         let pieces = self.pieces.range((id.clone(), Arc::from(""))..).take_while(move |((of, _), _)| *of == id);
         pieces.filter_map(|((_, cluster), piece)| {
-            let (assigned, report) = (piece.assigned.as_ref()?, piece.cache_report());
+            let assigned = piece.assigned.as_ref()?;
+            let report = piece.cache_report();
             Some(AssignedCache { cluster, root: assigned.root.as_deref(), pinned: &assigned.pinned, report })
         })
     }

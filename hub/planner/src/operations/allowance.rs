@@ -92,7 +92,8 @@ pub(super) fn update(
         is_listed: listed.is_some(),
         keeps_versions: work.keep().is_some(),
     };
-    let (stored, reserved) = (informer.datasets.stored_by(&work.dataset.namespace), reserved_by_others(informer, work));
+    let stored = informer.datasets.stored_by(&work.dataset.namespace);
+    let reserved = reserved_by_others(informer, work);
     work.allowance = limit.map(|limit| Box::new(copies::allow(&Usage { limit, stored, reserved }, request)));
     if work.allowance.as_ref().is_some_and(|it| it.refusal.is_none() && listed > Some(it.bytes)) {
         "waiting for other copies, which have reserved the rest of the quota's storageBytes"

@@ -28,7 +28,8 @@ pub(super) async fn check<O: Handler>(
     informer: &InformerCache,
     operation: &O,
 ) -> Result<Outcome<O>, ObjectError> {
-    let (meta, recurs) = (operation.meta(), operation.repetition().is_some());
+    let meta = operation.meta();
+    let recurs = operation.repetition().is_some();
     // The phase of a recurring operation is that of its latest run.
     if (operation.phase().is_final() && !recurs) || operation.is_cancelled() || meta.deletion_timestamp.is_some() {
         return Ok(Outcome::Unchanged);
@@ -45,7 +46,8 @@ pub(super) async fn check<O: Handler>(
     if lost.is_none() && uids == known {
         return Ok(Outcome::Unchanged);
     }
-    let (mut next, now) = (operation.clone(), context.clock.now());
+    let mut next = operation.clone();
+    let now = context.clock.now();
     let status = next.operation_status_mut();
     status.dataset_uids = uids;
     let Some(why) = lost else { return Ok(Outcome::Bound(Box::new(next))) };

@@ -83,7 +83,8 @@ pub(super) async fn reconcile<O: Handler>(
 
 /// Lets an operation start if there are free slots for it. Otherwise only its status changes, to say what it waits for.
 fn take_slots<O: Handler>(context: &PlannerContext, informer: &mut InformerCache, mut plan: Plan<O>) -> Plan<O> {
-    let (slots, now) = (plan.operation.slots(), context.clock.now());
+    let slots = plan.operation.slots();
+    let now = context.clock.now();
     if let Some(reason) = queue::wait_reason(informer, &plan.operation, &slots, now) {
         plan.operation.operation_status_mut().set_queued(reason);
         return Plan::new(plan.operation);

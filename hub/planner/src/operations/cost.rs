@@ -16,7 +16,8 @@ pub(super) async fn charge(
     cost: &budget::Cost,
     now: Timestamp,
 ) -> Result<Result<(Vec<Compare>, Vec<Op>), String>, ObjectError> {
-    let (mut compares, mut ops) = (Vec::new(), Vec::new());
+    let mut compares = Vec::new();
+    let mut ops = Vec::new();
     for Stored { object: mut quota, revision } in in_namespace(objects, namespace, Consistency::Stale).await? {
         match budget::charge(&quota, cost, now) {
             Ok(Some(status)) => quota.status = Some(status),

@@ -20,7 +20,8 @@ pub(super) async fn step(
     context: &PlannerContext,
     inputs: &Inputs<'_>,
 ) -> Result<(migration::Plan, Change), ObjectError> {
-    let (meta, mut stored) = (&inputs.operation.metadata, Vec::new());
+    let meta = &inputs.operation.metadata;
+    let mut stored = Vec::new();
     let targets = inputs.operation.status.as_ref().map_or(&[][..], |status| &status.targets);
     for target in targets {
         let Some(name) = &target.operation else { continue };
@@ -44,7 +45,8 @@ pub(super) async fn step(
     }
     for mut part in parts.create {
         clock::begin(&mut part.metadata, inputs.now);
-        let (kind, origin) = (Kind::of::<DataMigrate>(), Origin::Part { parent: &next.status.operation.dataset_uids });
+        let kind = Kind::of::<DataMigrate>();
+        let origin = Origin::Part { parent: &next.status.operation.dataset_uids };
         if let Err(refused) = child::create(context, &mut change, &kind, child::to_value(&part)?, origin).await? {
             fan_out::refuse(&mut next.status, &part.metadata.name, &refused.why);
         }
@@ -62,7 +64,8 @@ async fn unify_secrets(
     if inputs.operation.phase() != OperationPhase::Pending || !inputs.operation.spec.mode.makes_new_copy() {
         return Ok(None);
     }
-    let (mut storages, mut first_with) = (inputs.storages.clone(), BTreeMap::new());
+    let mut storages = inputs.storages.clone();
+    let mut first_with = BTreeMap::new();
     for target in &inputs.operation.spec.to.storages {
         let Some(storage) = storages.get_mut(&target.name) else { continue };
         for option in &mut storage.spec.encrypt_options {

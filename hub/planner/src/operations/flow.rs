@@ -81,7 +81,8 @@ async fn make(
     begin: &StepLaunch,
     parent: &DatasetUids,
 ) -> Result<Result<(), Refused>, ObjectError> {
-    let (kind, namespace) = (begin.kind.kind(), flow.metadata.namespace.as_str());
+    let kind = begin.kind.kind();
+    let namespace = flow.metadata.namespace.as_str();
     let key = kind.info.key(namespace, &begin.name);
     let failed = |source| ObjectError::Store { key: key.clone(), source };
     if let Some(other) = context.objects.store.get(&key, Consistency::Linearizable).await.map_err(failed)? {

@@ -24,7 +24,8 @@ impl Handler for DataLoad {
             .zip(version.and_then(|version| version.root.parse().ok()))
             .is_some_and(|(stored, root)| reads::sources(&stored.object, &informer.storages, root).is_empty());
         // The load can use the caches that are assigned its version, in the clusters that its namespace is granted.
-        let (mut caches, mut cache_reports) = (BTreeMap::new(), BTreeMap::new());
+        let mut caches = BTreeMap::new();
+        let mut cache_reports = BTreeMap::new();
         for cache in dataset.iter().flat_map(|stored| informer.dataset_work.caches(&stored.object.metadata)) {
             let root = if self.spec.version.is_empty() {
                 cache.root
@@ -39,7 +40,8 @@ impl Handler for DataLoad {
             caches.insert(cache.cluster.to_owned(), root.to_owned());
             cache_reports.extend(cache.report.map(|all| (cache.cluster.to_owned(), all.of_root(root).unwrap_or(all))));
         }
-        let (mut assigned, mut reports) = (BTreeMap::new(), BTreeMap::new());
+        let mut assigned = BTreeMap::new();
+        let mut reports = BTreeMap::new();
         for load in assignments!(informer, &self.metadata.uid, Load) {
             assigned.insert(load.cluster.to_owned(), load.work.clone());
             reports.extend(load.report.map(|report| (load.cluster.to_owned(), report)));

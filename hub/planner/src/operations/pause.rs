@@ -22,7 +22,8 @@ pub(super) async fn reconcile<O: Handler>(
     informer: &InformerCache,
     current: &Revisioned<O>,
 ) -> Result<bool, ObjectError> {
-    let (operation, meta) = (&current.value, current.value.meta());
+    let operation = &current.value;
+    let meta = current.value.meta();
     let is_ending = operation.phase().is_final() || operation.is_cancelled() || meta.deletion_timestamp.is_some();
     // An operation that is ending never stays paused, because its agents must be able to stop and clean up.
     let refusal = if is_ending { None } else { granted::pause_reason(informer, operation) };
@@ -41,7 +42,8 @@ pub(super) async fn reconcile<O: Handler>(
     if is_paused == reason.is_some() && refusal.is_none() && !was_refused {
         // The operation neither pauses nor resumes, so its assignments stay as they are.
         if is_paused {
-            let (mut updated, mut change) = (operation.clone(), Change::default());
+            let mut updated = operation.clone();
+            let mut change = Change::default();
             updated.update_while_paused(context.clock.now());
             if updated != *operation {
                 change.put(context, &updated, Some(current.revision))?;
@@ -51,7 +53,8 @@ pub(super) async fn reconcile<O: Handler>(
         return Ok(is_paused);
     }
     // Wrap each assignment to pause it, or unwrap it to resume it.
-    let (mut desired, mut ends_pods) = (Vec::new(), false);
+    let mut desired = Vec::new();
+    let mut ends_pods = false;
     for assignment in informer.work_of(&meta.uid) {
         let mut work = assignment.work.underlying().clone();
         ends_pods |= matches!(&work, Work::Process(process) if process.directory.is_empty());

@@ -53,7 +53,9 @@ impl Handler for DataProcess {
         let caches = dataset.map(|dataset| caches(context, informer, dataset)).unwrap_or_default();
         let ranked = dataset.map(|dataset| {
             let choice = ClusterChoice::default();
-            let (clusters, storages, links) = (&informer.clusters, &informer.storages, &informer.links);
+            let clusters = &informer.clusters;
+            let storages = &informer.storages;
+            let links = &informer.links;
             let named = self.spec.dataset.version.as_ref().zip(dataset.status.as_ref());
             let version = named.and_then(|(reference, status)| status.resolve_at(reference, context.clock.now()).ok());
             let grants = &informer.registry.grants;
@@ -190,7 +192,8 @@ fn write_tokens<'a>(
 
 /// Where the dataset is cached, and how much of it each cache holds.
 fn caches(context: &PlannerContext, informer: &InformerCache, dataset: &Dataset) -> Vec<CacheLocation> {
-    let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
+    let namespace = &dataset.metadata.namespace;
+    let name = &dataset.metadata.name;
     let locations = informer.dataset_work.caches(&dataset.metadata).map(|cache| {
         let spec = CacheLocationSpec { dataset: name.clone(), cluster: cache.cluster.to_owned() };
         let status = cache.report.map(|report| cache_status(report, context.clock.now()));

@@ -44,7 +44,8 @@ fn reasons<'a>(
     own: Option<QueuedOperation<'a>>,
     now: Timestamp,
 ) -> BTreeMap<String, String> {
-    let (mut taken, mut queue) = (Vec::new(), Vec::new());
+    let mut taken = Vec::new();
+    let mut queue = Vec::new();
     for (_, cached) in informer.operations.iter() {
         let other = &*cached.object;
         // Skip schedules: a schedule shows the status of its latest run, which is counted separately.

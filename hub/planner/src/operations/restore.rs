@@ -46,7 +46,8 @@ impl Handler for DataRestore {
             let registry = registry::around(context, informer, vec![place]).await?;
             next = restore::step(&restore::Inputs { registry: &registry, ..inputs });
         }
-        let (mut compares, mut ops) = (Vec::new(), Vec::new());
+        let mut compares = Vec::new();
+        let mut ops = Vec::new();
         let begins = self.spec.directory.is_none() && assigned.is_none() && next.assignment.is_some();
         // A new dataset is counted against the quota when it is created. The check at the start only avoids a futile
         // copy.
@@ -84,7 +85,8 @@ impl Handler for DataRestore {
         }
         let mut plan =
             Plan::new(Self { status: Some(next.status), ..self.clone() }).assign(next.assignment, Work::Restore);
-        (plan.change.txn.compares, plan.change.txn.ops) = (compares, ops);
+        plan.change.txn.compares = compares;
+        plan.change.txn.ops = ops;
         plan.remove_finalizer = next.remove_finalizer;
         if let Some(mut restored) = next.dataset {
             if dataset.is_none() {

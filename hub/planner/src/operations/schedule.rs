@@ -117,7 +117,8 @@ async fn add_run<O: Recurring>(
     of: &O,
     name: &str,
 ) -> Result<Result<(), String>, ObjectError> {
-    let (mut run, owner) = (of.new_run(), of.meta());
+    let mut run = of.new_run();
+    let owner = of.meta();
     if context.objects.get::<O>(&owner.namespace, name, Consistency::Stale).await?.is_some() {
         return Ok(Err(format!("{} {name} already exists", O::INFO.kind)));
     }

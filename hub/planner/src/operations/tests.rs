@@ -150,7 +150,8 @@ async fn work_in_more_clusters_than_a_transaction_holds_is_unassigned() {
 async fn an_operation_in_an_unknown_phase_is_left_as_it_is() {
     let directory = tempfile::tempdir().unwrap();
     let context = context_in(directory.path()).await;
-    let (probe, work) = (probe("newer", json!({})), Work::Load(load_work("newer")));
+    let probe = probe("newer", json!({}));
+    let work = Work::Load(load_work("newer"));
     let mut object = probe.to_value().unwrap();
     object["status"] = json!({ "phase": "Draining" });
     let stored = serde_json::to_vec(&object).unwrap();

@@ -25,7 +25,8 @@ pub(super) fn ended<O: Handler>(operation: &O, now: Timestamp) {
         ("fluvial.files", json!(status.progress.files_done)),
         ("fluvial.bytes", json!(status.progress.bytes_done)),
     ];
-    let (id, parent) = (trace.operation_span(), traced_since.map(|_| trace.command_span()));
+    let id = trace.operation_span();
+    let parent = traced_since.map(|_| trace.command_span());
     let error = (status.phase == OperationPhase::Failed).then_some(status.message.as_str());
     Span { id, parent, start, attributes, ..trace.span(O::INFO.kind) }.end(now, error);
 }

@@ -146,7 +146,8 @@ impl Translator<'_> {
         let (base, exclusion) = base_and_exclusion(window);
         let base = if base.is_empty() { String::new() } else { quote_name(base) };
         let keys: Vec<String> = self.expressions(&window.partition_by)?.iter().map(Typed::collated).collect();
-        let (mut order, mut frame) = (self.order(&window.order_by, &Columns::default())?, String::new());
+        let mut order = self.order(&window.order_by, &Columns::default())?;
+        let mut frame = String::new();
         if let Some(written) = &window.window_frame {
             let mut bounds = Vec::new();
             for bound in [&written.start_bound, written.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow)] {
@@ -466,7 +467,8 @@ impl Translator<'_> {
 
     /// Translates `greatest` and `least`. They skip NULL arguments, which SQLite's `max` and `min` do not.
     fn extreme(&mut self, function: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
-        let (kind, all) = (self.unify(&mut arguments)?, joined(&arguments));
+        let kind = self.unify(&mut arguments)?;
+        let all = joined(&arguments);
         self.align(&mut arguments)?;
         self.count(all.len() * arguments.len())?;
         let each: Vec<String> =
@@ -475,7 +477,8 @@ impl Translator<'_> {
     }
 
     fn rounded(&mut self, name: &str, number: &Typed, places: Option<&Typed>) -> Result<Typed> {
-        let (name, x) = (name.trim_end_matches("ing"), &number.sql);
+        let name = name.trim_end_matches("ing");
+        let x = &number.sql;
         Ok(match (places, number.kind) {
             (Some(places), _) => {
                 let places = self.convert(places.clone(), Type::Small)?.sql;

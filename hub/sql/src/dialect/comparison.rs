@@ -111,7 +111,9 @@ fn each_answer_is_postgresqls_or_an_error_that_says_what_to_write() {
     let questions: Vec<String> = include_str!("comparison/questions.sql").lines().skip(1).map(Into::into).collect();
     let generated = (0..GENERATED).map(|at| generator.expand("query", 2 + (at % 2) as u8));
     let queries: Vec<_> = questions.iter().cloned().chain(generated).zip(ZONES.into_iter().cycle()).collect();
-    let (database, mut faults, mut equal) = (catalog(&rows), Vec::new(), 0);
+    let database = catalog(&rows);
+    let mut faults = Vec::new();
+    let mut equal = 0;
     for (at, ((sql, zone), expected)) in queries.iter().zip(ask_postgres(&rows, &queries)).enumerate() {
         let context = Context { zone: TimeZone::get(zone).unwrap(), ..context(Rules::Postgres) };
         match answer(&database, sql, &context) {

@@ -182,7 +182,8 @@ impl Translator<'_> {
     }
 
     pub(super) fn find(&self, table: Option<&Ident>, name: &Ident) -> Option<Typed> {
-        let (written, name) = (unresolved(table, name), folded(name));
+        let written = unresolved(table, name);
+        let name = folded(name);
         let mut scopes = std::iter::once(&self.scope).chain(self.outer.iter().rev());
         scopes.find_map(|scope| resolve(scope, table.map(|table| table.value.as_str()), &name, &written))
     }
@@ -258,7 +259,8 @@ impl Translator<'_> {
                 return self.call("extract", arguments);
             }
             Expr::Collate { expr, collation } => {
-                let (value, name) = (self.expression(expr)?, split_name(collation).1);
+                let value = self.expression(expr)?;
+                let name = split_name(collation).1;
                 // These collations of PostgreSQL compare bytes, as SQLite does by default.
                 if listed(&name, "c posix default ucs_basic") {
                     return Ok(value);
@@ -406,7 +408,8 @@ impl Translator<'_> {
             }
             _ => return refuse(&format!("a field or a second subscript of {root}"), "one subscript, as in x[1]"),
         };
-        let (kind, mut operands) = (array.kind, vec![array]);
+        let kind = array.kind;
+        let mut operands = vec![array];
         match subscript {
             Subscript::Index { index } => {
                 operands.push(self.expression(index)?);

@@ -114,7 +114,8 @@ impl Translator<'_> {
             let find =
                 |columns: &[(String, Typed)]| columns.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
             let Some((left, right)) = find(&all[..middle]).zip(find(&all[middle..])) else { continue };
-            let (right, merged) = (all.remove(middle + right).1, &mut all[left].1);
+            let right = all.remove(middle + right).1;
+            let merged = &mut all[left].1;
             if is_postgres
                 && merged.kind != right.kind
                 && [merged.kind, right.kind].iter().any(|it| matches!(it, Type::Time | Type::Timestamp))
@@ -140,7 +141,8 @@ impl Translator<'_> {
         match factor {
             TableFactor::Table { name, alias, args: None, sample: None, .. } => {
                 let Relation { sql, columns } = self.table(name);
-                let (name, first) = (split_name(name).1, self.scope.all.known.len());
+                let name = split_name(name).1;
+                let first = self.scope.all.known.len();
                 let sql = self.provide(sql, columns, alias.as_ref(), &name)?;
                 let table = self.context.tables.iter().find(|table| table.name == name && table.stored);
                 let is_shadowed = self.commons.iter().any(|common| common.name == name);

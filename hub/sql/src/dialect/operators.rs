@@ -134,10 +134,12 @@ impl Translator<'_> {
     }
 
     fn compared_with_rows(&mut self, left: &Expr, query: &Query) -> Result<(String, String)> {
-        let (left, Relation { sql, columns }) = (self.row(left)?, self.query(query, None)?);
+        let left = self.row(left)?;
+        let Relation { sql, columns } = self.query(query, None)?;
         let right: Vec<Typed> =
             columns.known.iter().enumerate().map(|(at, (_, value))| value.known_as(format!("_{at}"))).collect();
-        let (names, rows) = (joined(&right), self.align_rows(vec![left, right])?);
+        let names = joined(&right);
+        let rows = self.align_rows(vec![left, right])?;
         let converted = joined(&rows[1]);
         let sql = if converted == names {
             sql
@@ -218,7 +220,8 @@ impl Translator<'_> {
         let (value, rows) = if let Expr::Subquery(query) = right {
             self.compared_with_rows(left, query)?
         } else {
-            let (left, mut array) = (self.expression(left)?, self.expression(right)?);
+            let left = self.expression(left)?;
+            let mut array = self.expression(right)?;
             if array.is_untyped() {
                 array = self.convert(array, left.kind.array())?;
             }
@@ -236,13 +239,15 @@ impl Translator<'_> {
     }
 
     fn like(&mut self, text: &Expr, pattern: &Expr, escape: Option<&Expr>, ignores_case: bool) -> Result<String> {
-        let (text, pattern) = (self.expression(text)?, self.operand(pattern)?);
+        let text = self.expression(text)?;
+        let pattern = self.operand(pattern)?;
         let has_escapes = escape.is_none()
             && matches!(&pattern.origin, Origin::Literal(it) if it.contains("\\_") || it.contains("\\%"));
         self.found.postgres_spelling |= ignores_case || has_escapes;
         let is_indexed = matches!(text.origin, Origin::Column("name" | "path"));
         let mark = escape.map_or(Ok(Typed::literal("\\")), |escape| self.operand(escape))?.sql;
-        let (text, pattern) = (text.sql, pattern.sql);
+        let text = text.sql;
+        let pattern = pattern.sql;
         let exact = if self.is_postgres() || ignores_case {
             format!("fv_like({text}, {pattern}, {mark}, {ignores_case})")
         } else if escape.is_some() || has_escapes {
@@ -260,7 +265,8 @@ impl Translator<'_> {
         if matches!(operand, Expr::BinaryOp { op: BinaryOperator::PGExp, .. }) {
             return refuse(&format!("{operator}{operand}"), "it with parentheses");
         }
-        let (operator, value) = (operator.to_string(), self.expression(operand)?);
+        let operator = operator.to_string();
+        let value = self.expression(operand)?;
         match operator.as_str() {
             "+" => Ok(Typed::new(format!("(+{})", value.sql), value.kind)),
             "-" | "~" if !value.kind.is_temporal() => {
@@ -338,7 +344,8 @@ impl Translator<'_> {
             }
             (kind, _) => kind,
         };
-        let (x, y) = (left.sql, right.sql);
+        let x = left.sql;
+        let y = right.sql;
         let sql = match operator {
             "/" if self.is_postgres() && matches!(kind, Type::Numeric(_) | Type::Real) => {
                 format!("fv_divide({x} + 0.0, {y})")

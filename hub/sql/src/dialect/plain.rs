@@ -14,7 +14,8 @@ const BEFORE_PARENTHESIS: &str = "select where on and or not in count";
 /// take longer.
 pub(super) fn only_compares(sql: &str) -> bool {
     let Ok(tokens) = Tokenizer::new(&SQLiteDialect {}, sql).tokenize() else { return false };
-    let (mut selects, mut may_open) = (0, false);
+    let mut selects = 0;
+    let mut may_open = false;
     for token in tokens {
         may_open = match token {
             Token::Whitespace(_) => may_open,

@@ -52,7 +52,8 @@ impl Translator<'_> {
             }));
         }
         // SQLite has no grouping sets, so each set gets its own `SELECT`, and their rows are concatenated.
-        let (mut selects, mut values) = (Vec::new(), Vec::new());
+        let mut selects = Vec::new();
+        let mut values = Vec::new();
         for set in sets {
             self.scope.grouped =
                 keys.iter().map(|key| GroupingKey { sql: key.clone(), is_in_set: set.contains(key) }).collect();

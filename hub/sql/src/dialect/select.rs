@@ -111,7 +111,10 @@ impl Translator<'_> {
         };
         match &query.fetch {
             Some(fetch) if fetch.with_ties || fetch.percent => return refuse(fetch, "a condition on rank() OVER (…)"),
-            Some(fetch) => (limit, self.found.postgres_spelling) = (fetch.quantity.as_ref(), true),
+            Some(fetch) => {
+                limit = fetch.quantity.as_ref();
+                self.found.postgres_spelling = true;
+            }
             None if limit.is_none() && offset.is_none() => return Ok(String::new()),
             None => {}
         }
@@ -272,7 +275,9 @@ impl Translator<'_> {
     }
 
     fn list(&mut self, select: &Select, groups: &[Expr], from: &mut Vec<String>) -> Result<Relation> {
-        let (mut list, mut columns, written) = (Vec::new(), Columns::default(), self.source.items(select));
+        let mut list = Vec::new();
+        let mut columns = Columns::default();
+        let written = self.source.items(select);
         for (at, item) in select.projection.iter().enumerate() {
             let (star, more) = match item {
                 SelectItem::Wildcard(_) => ("*".into(), self.scope.all.clone()),
@@ -340,8 +345,10 @@ impl Translator<'_> {
         }
         let (keys, sorted) = terms.split_at(keys.len());
         let sorted: Vec<_> = sorted.iter().zip(order).map(|(sql, term)| self.directed(sql, term, false)).collect();
-        let (keys, order) = (keys.join(", "), clause("ORDER BY", &sorted));
-        let (inner, outer) = (numbered(&values), under_their_names(columns));
+        let keys = keys.join(", ");
+        let order = clause("ORDER BY", &sorted);
+        let inner = numbered(&values);
+        let outer = under_their_names(columns);
         Ok(format!(
             "SELECT {outer} FROM (SELECT *, row_number() OVER (PARTITION BY {keys}{order}) AS _rank \
              FROM (SELECT {inner}{rest})) WHERE _rank = 1{order}"

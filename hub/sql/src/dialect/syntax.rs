@@ -133,7 +133,9 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Source<'_>>> {
     if text.len() > MAX_SQL_BYTES {
         return Err(SqlError::limit(format!("it has {} bytes, more than {MAX_SQL_BYTES}", text.len())));
     }
-    let (mut tokens, mut rest, mut here) = (Vec::new(), text.chars(), Location::new(1, 1));
+    let mut tokens = Vec::new();
+    let mut rest = text.chars();
+    let mut here = Location::new(1, 1);
     for token in Tokenizer::new(&Grammar::default(), text).tokenize_with_location().map_err(syntax_error)? {
         let start = text.len() - rest.as_str().len();
         while here < token.span.end
@@ -189,7 +191,8 @@ impl<'a> Source<'a> {
     pub fn query(&self, mut at: usize, is_sqlite: bool) -> Result<Box<Query>> {
         let mut tokens = Vec::new();
         while let Some((token, place)) = self.tokens.get(at) {
-            let (mut token, before) = (token.clone(), self.token(at.wrapping_sub(1)));
+            let mut token = token.clone();
+            let before = self.token(at.wrapping_sub(1));
             match &mut token.token {
                 // The parser lacks `NOT GLOB`, so `GLOB` is parsed as `RLIKE`, which neither database uses.
                 Token::Word(word) if word.keyword == Keyword::GLOB => word.keyword = Keyword::RLIKE,
@@ -226,7 +229,8 @@ impl<'a> Source<'a> {
                 {
                     let end = (at..self.len()).find(|end| self.token(*end) == "]");
                     let end = end.ok_or_else(|| syntax_error("\"]\" is missing"))?;
-                    (token.token, at) = (Token::make_word(self.text(at + 1..end), Some('`')), end);
+                    token.token = Token::make_word(self.text(at + 1..end), Some('`'));
+                    at = end;
                 }
                 _ => {}
             }
@@ -246,7 +250,9 @@ impl<'a> Source<'a> {
     pub fn items(&self, select: &Select) -> Vec<&'a str> {
         let mut start = self.tokens.partition_point(|(token, _)| token.span.start <= select.select_token.0.span.start);
         start += usize::from(listed(self.token(start), "distinct all"));
-        let (mut items, mut depth, rest) = (Vec::new(), 0, start..=self.len());
+        let mut items = Vec::new();
+        let mut depth = 0;
+        let rest = start..=self.len();
         for at in rest {
             let token = self.token(at);
             let ends = || {

@@ -78,7 +78,8 @@ fn datasets() -> Connection {
 
 #[test]
 fn sqlites_statements_get_sqlites_names_and_values() {
-    let (database, context) = (datasets(), context(Rules::Sqlite));
+    let database = datasets();
+    let context = context(Rules::Sqlite);
     for sql in [
         "SELECT d.*, labels->>'$.n' + 1, 'it''s; $1', x'00', 0x10, 1e-3, ~1, [name], `files`, NAME FROM datasets d",
         "WITH n(i) AS (VALUES (1) UNION SELECT i+1 FROM n LIMIT 3) SELECT count( * ) FILTER(WHERE i>1), 'ü' 'a' FROM n",
@@ -109,7 +110,9 @@ fn sqlites_statements_get_sqlites_names_and_values() {
 
 #[test]
 fn the_spelling_chooses_the_rules_before_the_endpoint_does() {
-    let (database, postgres, sqlite) = (datasets(), "count\n1", "count(*)\n2");
+    let database = datasets();
+    let postgres = "count\n1";
+    let sqlite = "count(*)\n2";
     for (condition, expected) in [
         ("true", [postgres, sqlite]),
         ("created_at < current_date - 7", [postgres; 2]),

@@ -28,7 +28,8 @@ const AGGREGATES: &[(&str, Finish)] = &[
         Ok(values.chunk_by(Value::eq).rev().max_by_key(|run| run.len()).map_or(Value::Null, |run| run[0].clone()))
     }),
     ("fv_variance", |values, correction| {
-        let (numbers, count) = (values.iter().filter_map(real), values.len() as f64);
+        let numbers = values.iter().filter_map(real);
+        let count = values.len() as f64;
         let mean = numbers.clone().sum::<f64>() / count;
         Ok((count > correction)
             .then(|| numbers.map(|it| (it - mean).powi(2)).sum::<f64>() / (count - correction))
@@ -64,7 +65,8 @@ fn interpolate(values: &[Value], fraction: f64) -> Result<Value> {
     let position = checked(fraction)? * (values.len() - 1) as f64;
     let between = |low: &Value, high: &Value| -> Option<Value> {
         if let (Value::Text(low), Value::Text(high)) = (low, high) {
-            let (low, high) = (Interval::parse(low)?, Interval::parse(high)?);
+            let low = Interval::parse(low)?;
+            let high = Interval::parse(high)?;
             return Some(high.plus(low.negated()?)?.times(position.fract())?.plus(low)?.to_string().into());
         }
         Some((real(low)? + position.fract() * (real(high)? - real(low)?)).into())

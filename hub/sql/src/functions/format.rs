@@ -17,12 +17,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("fv_number_to_char", 2, number_to_char),
     ("fv_parse_time", 3, parse_time),
     ("fv_size_pretty", 1, |call| {
-        let (mut halves, mut unit) = ((call.real(0)? * 2.0).abs(), 0);
+        let mut halves = (call.real(0)? * 2.0).abs();
+        let mut unit = 0;
         if halves < 20_480.0 {
             return Ok(format!("{} bytes", call.text(0)).into());
         }
         while halves >= 20_479.0 && unit + 1 < SIZE_UNITS.len() {
-            (halves, unit) = ((halves / 1024.0).trunc(), unit + 1);
+            halves = (halves / 1024.0).trunc();
+            unit += 1;
         }
         Ok(format!("{} {}", (halves / 2.0).round().copysign(call.real(0)?), SIZE_UNITS[unit]).into())
     }),
@@ -122,7 +124,8 @@ fn interval_to_char(call: &Call<'_>) -> Result<Value> {
 }
 
 fn parse_time(call: &Call<'_>) -> Result<Value> {
-    let (text, format) = (call.text(0), call.text(1));
+    let text = call.text(0);
+    let format = call.text(1);
     let is_read = |name: &str| matches!(name, "YYYY" | "MM" | "MON" | "MONTH" | "DD" | "HH24" | "MI" | "SS");
     let codes = fill(&format.replace('%', "%%"), &|name, code| is_read(name).then(|| code.into()))?;
     // The month and the day default to 1 if the format has none.
@@ -153,7 +156,8 @@ fn number_to_char(call: &Call<'_>) -> Result<Value> {
     }
     let integer = if integer == "0" && !fraction.is_empty() { "" } else { integer };
     let least = before.trim_start_matches(['9', ',']).replace(',', "").len();
-    let (mut digits, mut out) = (format!("{integer:0>least$}"), String::new());
+    let mut digits = format!("{integer:0>least$}");
+    let mut out = String::new();
     for place in before.chars().rev() {
         if !digits.is_empty() {
             out.insert(0, if place == ',' { ',' } else { digits.pop().unwrap_or('0') });

@@ -26,7 +26,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(texts.to_string().into())
     }),
     ("fv_json_has", 2, |call| {
-        let (json, key) = (json(call, 0)?, call.text(1));
+        let json = json(call, 0)?;
+        let key = call.text(1);
         Ok((json.get(&*key).is_some() || contains(&json, &key.into(), true)).into())
     }),
     ("fv_json_contains", 2, |call| {
@@ -36,7 +37,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(contains(&json(call, 0)?, &json(call, 1)?, true).into())
     }),
     ("fv_overlap", 2, |call| {
-        let (one, other) = (json(call, 0)?, json(call, 1)?);
+        let one = json(call, 0)?;
+        let other = json(call, 1)?;
         let known: HashSet<&Json> = one.as_array().into_iter().flatten().filter(|item| !item.is_null()).collect();
         Ok(other.as_array().into_iter().flatten().any(|item| known.contains(item)).into())
     }),
@@ -45,11 +47,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(call.array(0)?.into_iter().nth(index).unwrap_or(Value::Null))
     }),
     ("fv_slice", 3, |call| {
-        let (first, last) = (call.integer(1)?.max(1) as usize, call.integer(2)?.max(0) as usize);
+        let first = call.integer(1)?.max(1) as usize;
+        let last = call.integer(2)?.max(0) as usize;
         Ok(json_array(call.array(0)?.into_iter().take(last).skip(first - 1).collect()).into())
     }),
     ("fv_join", 4, |call| {
-        let (separator, kind, zone) = (call.text(1), Type::of_code(call.integer(2)?), call.zone(3)?);
+        let separator = call.text(1);
+        let kind = Type::of_code(call.integer(2)?);
+        let zone = call.zone(3)?;
         let texts: Vec<String> = call.array(0)?.iter().filter_map(|it| to_text(it, kind.info().kind, &zone)).collect();
         check_size(texts.len() * separator.len())?;
         Ok(texts.join(&separator).into())

@@ -23,12 +23,15 @@ pub(super) const FUNCTIONS: &[Function] = &[
         value => Ok(value),
     }),
     ("fv_width_bucket", 4, |call| {
-        let (low, count) = (call.real(1)?, call.real(3)?);
+        let low = call.real(1)?;
+        let count = call.real(3)?;
         let bucket = Some((call.real(0)? - low) * count / (call.real(2)? - low)).filter(|it| it.is_finite());
         Ok(((in_range(bucket)?.floor().max(-1.0).min(count) + 1.0) as i64).into())
     }),
     ("fv_series", 3, |call| {
-        let (first, last, step) = (call.integer(0)?, call.integer(1)?, call.integer(2)?);
+        let first = call.integer(0)?;
+        let last = call.integer(1)?;
+        let step = call.integer(2)?;
         series(first, last, |number| number.checked_add(step), Value::Integer)
     }),
 ];

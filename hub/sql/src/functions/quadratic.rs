@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn results_are_sqlites_own_and_large_products_are_refused() {
-        let (plain, bounded) = (Connection::open_in_memory().unwrap(), Connection::open_in_memory().unwrap());
+        let plain = Connection::open_in_memory().unwrap();
+        let bounded = Connection::open_in_memory().unwrap();
         register(&bounded, &|| false).unwrap();
         let value = |connection: &Connection, call: &str| {
             connection.query_row(&format!("SELECT {call}"), [], |row| row.get::<_, Value>(0))

@@ -25,7 +25,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     ("fv_reverse", 1, |call| Ok(call.text(0).chars().rev().collect::<String>().into())),
     ("fv_substr", 3, |call| {
-        let (start, count) = (call.integer(1)?.saturating_sub(1), call.integer(2)?);
+        let start = call.integer(1)?.saturating_sub(1);
+        let count = call.integer(2)?;
         in_range((count >= 0).then(|| slice(call, start, start.saturating_add(count))))
     }),
     ("fv_left", 2, |call| {
@@ -41,14 +42,16 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(call.text(2).chars().cycle().take(count).collect::<String>().into())
     }),
     ("fv_repeat", 2, |call| {
-        let (text, count) = (call.text(0), call.integer(1)?.max(0) as usize);
+        let text = call.text(0);
+        let count = call.integer(1)?.max(0) as usize;
         check_size(text.len().saturating_mul(count))?;
         Ok(text.repeat(count).into())
     }),
     ("fv_split_part", 3, |call| {
-        let (text, number) = (call.text(0), call.integer(2)?);
-        let (mut parts, skipped) =
-            (split(&text, &call.text(1)).into_iter(), in_range(number.unsigned_abs().checked_sub(1))?);
+        let text = call.text(0);
+        let number = call.integer(2)?;
+        let mut parts = split(&text, &call.text(1)).into_iter();
+        let skipped = in_range(number.unsigned_abs().checked_sub(1))?;
         let part = if number < 0 { parts.nth_back(skipped as usize) } else { parts.nth(skipped as usize) };
         Ok(part.unwrap_or_default().to_owned().into())
     }),
@@ -122,11 +125,13 @@ enum Piece {
 
 /// Parses the `LIKE` pattern in argument `at`. The following argument is its escape character.
 fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
-    let (text, escape) = (call.text(at), call.text(at + 1).chars().next());
+    let text = call.text(at);
+    let escape = call.text(at + 1).chars().next();
     if text.len() > MAX_PATTERN_BYTES {
         return Err(SqlError::data(format!("a LIKE pattern is too large: it has more than {MAX_PATTERN_BYTES} bytes")));
     }
-    let (mut pieces, mut characters) = (Vec::new(), text.chars());
+    let mut pieces = Vec::new();
+    let mut characters = text.chars();
     let unfinished =
         || SqlError::data(format!("the pattern '{text}' ends with its escape character: write that twice"));
     while let Some(next) = characters.next() {
@@ -142,7 +147,9 @@ fn pattern(call: &Call<'_>, at: usize) -> Result<Vec<Piece>> {
 
 fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> bool {
     // After a mismatch, backtrack and let the most recent `%` consume one more character.
-    let (mut rest, mut at, mut latest) = (text.chars(), 0, None);
+    let mut rest = text.chars();
+    let mut at = 0;
+    let mut latest = None;
     loop {
         let piece = pattern.get(at);
         at += 1;
@@ -156,7 +163,8 @@ fn like(text: &str, pattern: &[Piece], is_same: impl Fn(char, char) -> bool) -> 
             (Some(Piece::Character(wanted)), Some(found), _) if is_same(*wanted, found) => {}
             (.., Some((start, after))) => {
                 start.next();
-                (rest, at) = (start.clone(), *after);
+                rest = start.clone();
+                at = *after;
             }
             (.., None) => return false,
         }
@@ -181,9 +189,11 @@ fn regex(call: &Call<'_>) -> Result<Arc<Regex>> {
 /// Visits up to `most` matches of the regular expression in the first argument, and returns their number. As in
 /// PostgreSQL, an empty match can directly follow another match.
 fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'_>) -> Result<()>) -> Result<usize> {
-    let (text, regex) = (call.text(0), regex(call)?);
+    let text = call.text(0);
+    let regex = regex(call)?;
     let bytes_per_match = text.len() + call.text(call.0.len() - 1).len();
-    let (mut start, mut count) = (0, 0);
+    let mut start = 0;
+    let mut count = 0;
     while count < most
         && start <= text.len()
         && let Some(groups) = regex.captures_at(&text, start)
@@ -204,7 +214,8 @@ fn for_each_match(call: &Call<'_>, most: usize, mut visit: impl FnMut(Captures<'
 
 fn split_at_matches(call: &Call<'_>) -> Result<Value> {
     let text = call.text(0);
-    let (mut parts, mut start) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut start = 0;
     for_each_match(call, usize::MAX, |groups| {
         let found = groups.get_match();
         // An empty match does not split the text at its start or end, or directly after another match.
@@ -218,8 +229,10 @@ fn split_at_matches(call: &Call<'_>) -> Result<Value> {
 }
 
 fn replace(call: &Call<'_>) -> Result<Value> {
-    let (text, replacement) = (call.text(0), call.text(3));
-    let (mut out, mut copied) = (String::new(), 0);
+    let text = call.text(0);
+    let replacement = call.text(3);
+    let mut out = String::new();
+    let mut copied = 0;
     for_each_match(call, if call.text(2).contains('g') { usize::MAX } else { 1 }, |groups| {
         out += &text[copied..groups.get_match().start()];
         copied = groups.get_match().end();

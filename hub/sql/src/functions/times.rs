@@ -19,7 +19,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     ("fv_age", 3, |call| {
         let zone = call.zone(2)?;
-        let (end, start) = (zone.to_datetime(call.time(0)?), zone.to_datetime(call.time(1)?));
+        let end = zone.to_datetime(call.time(0)?);
+        let start = zone.to_datetime(call.time(1)?);
         shown(if end < start { age(start, end).negated() } else { Some(age(end, start)) })
     }),
     ("fv_date_trunc", 3, truncate),
@@ -27,7 +28,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         let stride = Some(call.interval(0)?).filter(|it| it.months == 0 && it.length() > 0);
         let stride = stride.and_then(|it| i64::try_from(it.length()).ok());
         let stride = stride.ok_or_else(|| SqlError::data("date_bin: write a positive interval without months"))?;
-        let (time, origin) = (call.time(1)?.as_microsecond(), call.time(2)?.as_microsecond());
+        let time = call.time(1)?.as_microsecond();
+        let origin = call.time(2)?.as_microsecond();
         shown(Timestamp::from_microsecond(time.saturating_sub((time - origin).rem_euclid(stride))).ok())
     }),
     ("fv_extract", 3, extract),
@@ -35,7 +37,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         shown(whole((call.real(0)? * 1e6).round()).and_then(|it| Timestamp::from_microsecond(it).ok()))
     }),
     ("fv_time_series", 4, |call| {
-        let (step, zone) = (call.interval(2)?, call.zone(3)?);
+        let step = call.interval(2)?;
+        let zone = call.zone(3)?;
         series(call.time(0)?, call.time(1)?, |time| add(time, step, &zone), |time| time.to_string().into())
     }),
     ("fv_interval", 3, |call| {
@@ -53,7 +56,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         shown(call.interval(0)?.scale(|part| part / divisor))
     }),
     ("fv_interval_trunc", 2, |call| {
-        let (step, Interval { months, days, microseconds }) = (step(call)?, call.interval(1)?);
+        let step = step(call)?;
+        let Interval { months, days, microseconds } = call.interval(1)?;
         shown(Some(match (step.months, step.days) {
             (0, 0) => Interval::new(months, days, microseconds - microseconds % step.microseconds),
             (0, _) => Interval::new(months, days - days % step.days, 0),
@@ -119,7 +123,9 @@ fn step(call: &Call<'_>) -> Result<Interval> {
 }
 
 fn truncate(call: &Call<'_>) -> Result<Value> {
-    let (step, time, zone) = (step(call)?, call.time(1)?, call.zone(2)?);
+    let step = step(call)?;
+    let time = call.time(1)?;
+    let zone = call.zone(2)?;
     let local = zone.to_datetime(time);
     let date = match (step.months, step.days) {
         (0, 0) => {
@@ -150,7 +156,8 @@ fn clock_field(name: &str, microseconds: i64) -> Result<Value> {
 }
 
 fn extract(call: &Call<'_>) -> Result<Value> {
-    let (time, zone) = (call.time(1)?, call.zone(2)?);
+    let time = call.time(1)?;
+    let zone = call.zone(2)?;
     let local = zone.to_datetime(time);
     Ok(match field(call).as_str() {
         "epoch" => (time.as_microsecond() as f64 / 1e6).into(),

@@ -34,7 +34,8 @@ impl Formats {
 
     pub fn describe(&self, fields: &Fields) -> RowDescription {
         let fields = fields.iter().enumerate().map(|(index, (name, kind))| {
-            let (kind, format) = (kind.sent(), self.is_binary(index).into());
+            let kind = kind.sent();
+            let format = self.is_binary(index).into();
             let length = if kind.element().is_some() { -1 } else { kind.info().length };
             FieldDescription::new(name.clone(), 0, 0, kind.oid(), length, -1, format)
         });
@@ -91,7 +92,9 @@ impl Cursor {
     /// Sends all rows in the binary format of `COPY`, and returns their number.
     pub async fn copy(&mut self, wire: &mut Wire, zone: &TimeZone) -> Result<usize> {
         self.check_rights()?;
-        let (count, width, formats) = (self.rows.len(), self.fields.len() as i16, Formats(vec![1]));
+        let count = self.rows.len();
+        let width = self.fields.len() as i16;
+        let formats = Formats(vec![1]);
         wire.put(CopyOutResponse::new(1, width, vec![1; self.fields.len()]))?;
         // Clients expect the header in the message of the first row.
         let mut header = &b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0"[..];
@@ -110,7 +113,8 @@ fn encode(row: &[Value], fields: &Fields, formats: &Formats, zone: &TimeZone) ->
     let mut data = Vec::new();
     for (index, (value, (name, kind))) in row.iter().zip(fields).enumerate() {
         values::put(&mut data, value, *kind, formats.is_binary(index), zone).ok_or_else(|| {
-            let (described, found) = (kind.sent(), value.data_type());
+            let described = kind.sent();
+            let found = value.data_type();
             let message = format!("column \"{name}\" was described as {described} but has a value of type {found}");
             SqlError::new(state::DATATYPE_MISMATCH, message + ": give it one type with CAST")
         })?;

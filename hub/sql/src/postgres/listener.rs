@@ -37,7 +37,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Serves clients until the future is dropped, which closes their connections.
 pub fn serve(listener: TcpListener, credentials: Arc<Reloadable>, server: Server) -> BoxFuture<'static, ()> {
-    let (server, unauthenticated) = (Arc::new(server), Arc::new(UnauthenticatedConnections::default()));
+    let server = Arc::new(server);
+    let unauthenticated = Arc::new(UnauthenticatedConnections::default());
     Box::pin(async move {
         let mut connections = JoinSet::new();
         loop {

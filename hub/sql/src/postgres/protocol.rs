@@ -171,8 +171,8 @@ impl Protocol<'_> {
             Frontend::Parse(parse) => self.parse(parse).await,
             Frontend::Bind(bind) => {
                 let statement = self.statement(bind.statement_name.as_deref().unwrap_or_default())?;
-                let (parameters, formats) =
-                    (statement.decode(&bind, &self.session.settings.zone())?, Formats(bind.result_column_format_codes));
+                let parameters = statement.decode(&bind, &self.session.settings.zone())?;
+                let formats = Formats(bind.result_column_format_codes);
                 self.bind(bind.portal_name.unwrap_or_default(), statement, parameters, formats).await?;
                 self.wire.put(BindComplete::new())
             }
@@ -282,7 +282,8 @@ impl Protocol<'_> {
     fn describe_portal(&mut self, name: &str) -> Result<bool> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
         portal.is_described = true;
-        let (statement, formats) = (portal.statement.clone(), portal.formats.clone());
+        let statement = portal.statement.clone();
+        let formats = portal.formats.clone();
         let cursor = match &statement.command {
             Command::Select(_) | Command::Show(_) => {
                 let cursor = cursor_of(&mut self.portals, name)?;
@@ -302,7 +303,8 @@ impl Protocol<'_> {
     /// Executes a portal, and sends at most `limit` rows.
     async fn execute(&mut self, name: &str, limit: usize) -> Result<()> {
         let portal = self.portals.get_mut(name).ok_or_else(|| no_portal(name))?;
-        let (statement, formats) = (portal.statement.clone(), portal.formats.clone());
+        let statement = portal.statement.clone();
+        let formats = portal.formats.clone();
         if !std::mem::replace(&mut portal.is_described, true)
             && let Some(cursor) = &mut portal.cursor
             && let Described::Portal(fields) | Described::Statement(fields) = &*statement.described()

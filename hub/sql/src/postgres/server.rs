@@ -90,7 +90,8 @@ impl Server {
             );
             return Err(SqlError::fatal(state::TOO_MANY_CONNECTIONS, message));
         }
-        let (key, cancel) = ((rand::random_range(1..i32::MAX), rand::random()), Arc::new(Notify::new()));
+        let key = (rand::random_range(1..i32::MAX), rand::random());
+        let cancel = Arc::new(Notify::new());
         sessions.insert(key, Entry { user: user.to_owned(), cancel: cancel.clone() });
         Ok(Registration { server: self.clone(), key, cancel })
     }

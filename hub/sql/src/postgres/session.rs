@@ -59,7 +59,8 @@ impl Session {
     pub async fn translate(&self, select: &str, types: &[Type]) -> Result<Translation> {
         let permit = self.registration.server.translations.clone().acquire_owned().await.map_err(|_| ended())?;
         let context = Context { now: Timestamp::now(), zone: self.settings.zone(), ..self.context.clone() };
-        let (select, types) = (select.to_owned(), types.to_vec());
+        let select = select.to_owned();
+        let types = types.to_vec();
         let task = fluvial_runtime::spawn_blocking(move || {
             let _permit = permit;
             Translation::of(&select, &context, &types)
@@ -107,7 +108,8 @@ impl Session {
     }
 
     async fn run(&self, select: &Translation, parameters: Option<Vec<Value>>) -> Result<ResultSet> {
-        let (cancelled, limits) = (CancelOnDrop::default(), self.registration.server.limits);
+        let cancelled = CancelOnDrop::default();
+        let limits = self.registration.server.limits;
         let query = Query {
             translation: select.clone(),
             cancelled: cancelled.0.clone(),
@@ -129,7 +131,8 @@ impl Session {
         let Ok(Ok(permit)) = tokio::time::timeout(query.limits.time, permit).await else {
             return Err(SqlError::new(state::INSUFFICIENT_RESOURCES, "the system tables are busy: try again"));
         };
-        let (context, settings) = (self.context.clone(), self.settings.all());
+        let context = self.context.clone();
+        let settings = self.settings.all();
         let task = fluvial_runtime::spawn_blocking(move || {
             let _permit = permit;
             system::run(&query, &context, &settings)

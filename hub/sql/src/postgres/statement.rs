@@ -73,7 +73,8 @@ impl Statement {
     }
 
     pub fn decode(&self, bind: &Bind, zone: &TimeZone) -> Result<Vec<Value>> {
-        let (given, expected) = (bind.parameters.len(), self.parameters.len());
+        let given = bind.parameters.len();
+        let expected = self.parameters.len();
         if given != expected {
             let message = format!("{given} parameters were given, but the statement has {expected}");
             return Err(SqlError::new(state::PROTOCOL_VIOLATION, message));

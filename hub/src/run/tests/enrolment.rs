@@ -78,7 +78,8 @@ async fn refusal(hub: &TestHub, token: &str, cluster: &str) -> Code {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_is_single_use_but_the_same_key_may_retry() {
     let hub = TestHub::start().await;
-    let (token, key) = (hub.token("alpha").await, KeyPair::generate().unwrap());
+    let token = hub.token("alpha").await;
+    let key = KeyPair::generate().unwrap();
     for _ in 0..2 {
         let joined = join(&hub, &token, "alpha", &key).await.unwrap();
         assert_eq!((joined.cluster.as_str(), joined.trust_domain.as_str()), ("alpha", "fluvial.test"));
@@ -188,7 +189,8 @@ async fn every_service_rejects_the_wrong_identity_type() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_renewed_for_the_same_cluster_until_it_is_removed() {
     let hub = TestHub::start().await;
-    let (token, key) = (hub.token("alpha").await, KeyPair::generate().unwrap());
+    let token = hub.token("alpha").await;
+    let key = KeyPair::generate().unwrap();
     join(&hub, &token, "alpha", &key).await.unwrap();
     let mut agent = AgentServiceClient::new(hub.channel(Some(&cluster("alpha"))));
     let request = v1::RenewRequest { csr: key.csr().unwrap() };

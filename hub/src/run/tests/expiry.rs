@@ -96,7 +96,8 @@ async fn an_expired_certificate_is_good_for_renewal_only_and_not_once_revoked() 
         assert_eq!(renew(since(&identity, 29), &identity).await.unwrap_err().code(), Code::PermissionDenied);
         // The same on a hub whose deny list is behind and lets the request through.
         let leaf = expired(&hub.authority, &identity, 29).verified(hub.authority.trust_domain()).unwrap();
-        let (address, verified) = (hub.hub.address(), Some(Arc::new(leaf)));
+        let address = hub.hub.address();
+        let verified = Some(Arc::new(leaf));
         let mut request = tonic::Request::new(());
         request.extensions_mut().insert(Peer { address, verified, expired: None, known: Arc::default() });
         let csr = issuer.read(&KeyPair::generate().unwrap().csr().unwrap()).unwrap();

@@ -191,7 +191,8 @@ impl TestHub {
 pub(super) fn channel(address: String, config: Arc<ClientConfig>) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let (address, config) = (address.clone(), config.clone());
+        let address = address.clone();
+        let config = config.clone();
         async move { dial(&address, config).await.map(TokioIo::new) }
     }))
 }

@@ -91,7 +91,8 @@ async fn an_agent_is_served_by_any_hub_and_by_one_at_a_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hub_join_rejects_cluster_tokens_and_foreign_fleets() {
-    let (one, foreign) = (TestHub::start().await, TestHub::start().await);
+    let one = TestHub::start().await;
+    let foreign = TestHub::start().await;
     let options = |hub: &TestHub, token: String, directory: &tempfile::TempDir| JoinOptions {
         hub_url: hub.address(),
         token: token.into(),

@@ -17,7 +17,8 @@ const PATH: &str = "/apis/fluvial.io/v1alpha1/namespaces/default/sourcehooks/hoo
 async fn hub_with_hook(token: &str) -> TestHub {
     let hub = TestHub::start().await;
     let mut secret = Secret::default();
-    (secret.metadata.namespace, secret.metadata.name) = ("default".to_owned(), "hook-token".to_owned());
+    secret.metadata.namespace = "default".to_owned();
+    secret.metadata.name = "hook-token".to_owned();
     secret.data.insert("token".to_owned(), base64::engine::general_purpose::STANDARD.encode(token));
     let reference = SecretKeySelector { name: "hook-token".into(), key: "token".into(), ..Default::default() };
     let hook = SourceHook::new("default", "hook", SourceHookSpec { token_secret_ref: reference });

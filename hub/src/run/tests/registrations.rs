@@ -75,8 +75,10 @@ async fn dataset(hub: &TestHub, name: &str) -> Option<Dataset> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_open_a_cluster_registers_only_in_namespaces_that_are_granted_it() {
-    let (hub, grants) = (TestHub::start().await, "/apis/fluvial.io/v1alpha1/accessgrants");
-    let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
+    let hub = TestHub::start().await;
+    let grants = "/apis/fluvial.io/v1alpha1/accessgrants";
+    let mut alpha = Agent::new(&hub, "alpha");
+    let mut beta = Agent::new(&hub, "beta");
     alpha.offer("early", "one").await.unwrap();
     let (_, impact) = hub.rest(Some(&user()), "GET", &format!("{grants}/open/impact"), json!({})).await;
     let impact: serde_json::Value = serde_json::from_slice(&impact).unwrap();
@@ -94,7 +96,8 @@ async fn without_open_a_cluster_registers_only_in_namespaces_that_are_granted_it
 #[tokio::test(flavor = "multi_thread")]
 async fn same_name_from_two_clusters_gives_separate_datasets() {
     let hub = TestHub::start().await;
-    let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
+    let mut alpha = Agent::new(&hub, "alpha");
+    let mut beta = Agent::new(&hub, "beta");
     assert_eq!(alpha.offer("set", "one").await.unwrap(), "set");
     assert_eq!(beta.offer("set", "two").await.unwrap(), "set-beta");
     let mounts = async |name| dataset(&hub, name).await.unwrap().spec.mounts[0].mount_point.clone();
@@ -206,7 +209,8 @@ async fn a_registration_is_validated_like_any_dataset() {
 #[tokio::test(flavor = "multi_thread")]
 async fn registered_load_is_created_once_and_deleted_on_deregistration() {
     let hub = TestHub::start().await;
-    let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
+    let mut alpha = Agent::new(&hub, "alpha");
+    let mut beta = Agent::new(&hub, "beta");
     clusters(&hub).await;
     alpha.offer("set", "one").await.unwrap();
     let mut load = DataLoad::new("team", "load", DataLoadSpec::default());
@@ -265,7 +269,8 @@ fn migration(to: &str) -> OperationRegistration {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_migrates_only_its_own_datasets_to_permitted_targets() {
     let hub = TestHub::start().await;
-    let (mut alpha, mut beta) = (Agent::new(&hub, "alpha"), Agent::new(&hub, "beta"));
+    let mut alpha = Agent::new(&hub, "alpha");
+    let mut beta = Agent::new(&hub, "beta");
     clusters(&hub).await;
     for (name, of, with) in [("own", "alpha", ""), ("closed", "gamma", "beta"), ("open", "gamma", "beta, alpha")] {
         let spec = StorageSpec { uri: format!("s3://{name}/"), cluster: of.into(), ..StorageSpec::default() };

@@ -29,7 +29,9 @@ fn node(name: &str) -> Identity {
 }
 
 fn start_planner(hub: &TestHub) -> DropGuard {
-    let (objects, clock, cancel) = (hub.hub.objects().clone(), Arc::new(SystemClock), CancellationToken::new());
+    let objects = hub.hub.objects().clone();
+    let clock = Arc::new(SystemClock);
+    let cancel = CancellationToken::new();
     let context =
         PlannerContext { objects, clock, liveness: Arc::default(), lineage_server: None, needs_resync: Arc::default() };
     tokio::spawn(planner::run(context, cancel.clone()));
@@ -68,7 +70,8 @@ async fn a_node_is_revoked_whatever_the_clocks_show_and_once_for_each_request() 
     let hub = TestHub::start().await;
     let _planner = start_planner(&hub);
     let now = Timestamp::now();
-    let (usual, ahead) = (issue(&hub, &node("n9"), now).await, issue(&hub, &node("n1"), now + HOUR).await);
+    let usual = issue(&hub, &node("n9"), now).await;
+    let ahead = issue(&hub, &node("n1"), now + HOUR).await;
     // An earlier version revoked this node and kept the entry. The node has rejoined since.
     hub.put(&revocation_key(&node("n2")), Revocation { before: now - HOUR }.to_bytes()).await;
     let spared = issue(&hub, &node("n2"), now).await;

@@ -52,7 +52,8 @@ async fn a_dataset_has_the_versions_of_its_own_caches_and_snapshots() {
 
     for (version, of) in [("cached", "d"), ("cached by another", "d.e")] {
         let mut cache = CacheLocation::new("default", &format!("{of}.a"), Default::default());
-        (cache.spec.dataset, cache.spec.cluster) = (of.into(), "a".into());
+        cache.spec.dataset = of.into();
+        cache.spec.cluster = "a".into();
         cache.status.get_or_insert_default().root = Some(root(version).to_string());
         hub.put(&cache.key(), cache.to_bytes().unwrap()).await;
     }

@@ -78,7 +78,8 @@ impl Agent {
     /// Reads up to the first `Synced` at or after revision `at`. Returns the assigned and unassigned ids with their
     /// generations, and that revision. A hub may send a reconnecting agent `Synced` before seeing the newest writes.
     pub(super) async fn until_synced(&mut self, at: u64) -> (Vec<(String, u64)>, Vec<(String, u64)>, u64) {
-        let (mut assigned, mut unassigned) = (Vec::new(), Vec::new());
+        let mut assigned = Vec::new();
+        let mut unassigned = Vec::new();
         loop {
             match self.next().await.unwrap() {
                 ToAgent::Assign(assign) => assigned.push((assign.id, assign.generation)),
@@ -162,7 +163,8 @@ pub(super) async fn register(hub: &TestHub, name: &str) {
 async fn agent_gets_a_full_sync_then_deltas() {
     let hub = TestHub::start().await;
     register(&hub, "alpha").await;
-    let (one, two) = (assign(&hub, "alpha", "one", None).await, assign(&hub, "alpha", "two", None).await);
+    let one = assign(&hub, "alpha", "one", None).await;
+    let two = assign(&hub, "alpha", "two", None).await;
     assign(&hub, "beta", "others", None).await;
 
     let channel = hub.channel(Some(&cluster("alpha")));

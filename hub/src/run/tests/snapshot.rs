@@ -58,7 +58,8 @@ fn options(file: &Path, data_dir: &Path, listener: &TcpListener) -> RestoreOptio
 
 /// Restores a file and starts the hub.
 pub(super) async fn restored(file: &Path) -> (TestHub, RestoreReport) {
-    let (directory, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let report = restore(options(file, directory.path(), &listener)).unwrap();
     (TestHub::run(directory, listener).await, report)
 }
@@ -109,7 +110,8 @@ fn number(value: &Value) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
     let hub = TestHub::start().await;
-    let (file, secrets) = (hub.directory.path().join("snapshot"), "/api/v1/namespaces/default/secrets");
+    let file = hub.directory.path().join("snapshot");
+    let secrets = "/api/v1/namespaces/default/secrets";
     let (root, blocks) = version(&Blocks::open(&hub.directory.path().join("blocks")).unwrap()).await;
     assert!(blocks.len() > 20);
     let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "s" }, "stringData": { "password": "hunter2" } });
@@ -135,7 +137,8 @@ async fn restored_hub_has_all_data_at_higher_revisions_with_new_ids() {
         assert!(!bytes.windows(hidden.len()).any(|window| window == hidden), "{hidden:?} can be read");
     }
     let since = hub.put("/registry/later", b"{}".to_vec()).await;
-    let (old_record, before) = (hub.hub.record().clone(), hub.hub.store().revision());
+    let old_record = hub.hub.record().clone();
+    let before = hub.hub.store().revision();
     let old_authority = DataDirectory::new(hub.directory.path()).authority().unwrap();
     hub.hub.shutdown().await;
 
@@ -230,8 +233,10 @@ async fn agents_see_the_recovery_flag_and_are_refused_by_the_replaced_hub() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_restore_leaves_nothing_behind() {
     let hub = TestHub::start().await;
-    let (folder, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let (file, place) = (folder.path().join("snapshot"), folder.path().join("hub"));
+    let folder = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let file = folder.path().join("snapshot");
+    let place = folder.path().join("hub");
     saved(&hub, &file).await;
     let (status, _) = hub.rest(Some(&user()), "POST", &format!("{HUBS}/snapshot"), json!({ "key": "x" })).await;
     assert_eq!(status, StatusCode::BAD_REQUEST);
@@ -300,7 +305,8 @@ async fn many_datasets_are_restored_and_all_are_there() {
         writer.put(Record::Object(v1::SnapshotObject { key, value })).unwrap();
     }
     writer.finish(Footer { objects: datasets, ..Footer::default() }).unwrap();
-    let (data_dir, listener) = (folder.path().join("hub"), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let data_dir = folder.path().join("hub");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let started = Instant::now();
     restore(options(&file, &data_dir, &listener)).unwrap();
     let made = started.elapsed();

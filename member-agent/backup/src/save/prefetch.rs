@@ -56,7 +56,8 @@ impl Prefetch {
     }
 
     async fn look_up(&mut self) -> Result<(), TransferError> {
-        let (backend, path) = (&self.mount.backend, self.mount.below(&self.row.path));
+        let backend = &self.mount.backend;
+        let path = self.mount.below(&self.row.path);
         if self.row.entry.is_directory() {
             // A directory without a tag exists only implicitly, through the files below it, so it has no mode to look
             // up.
@@ -73,7 +74,8 @@ impl Prefetch {
             Err(TransferError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotADirectory => Err(gone()),
             found => found,
         }?;
-        (self.row.entry, self.row.tag) = (found.entry, found.tag);
+        self.row.entry = found.entry;
+        self.row.tag = found.tag;
         Ok(())
     }
 }

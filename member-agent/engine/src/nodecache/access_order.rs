@@ -66,7 +66,8 @@ impl AccessOrder {
     /// Records a cache miss on a range of a file of `size` bytes.
     pub(super) fn record_miss(&mut self, path: &str, offset: u64, length: u64, size: u64) {
         let part = |at: u64| u32::try_from(at).unwrap_or(u32::MAX);
-        let (from, to) = (part(offset / PART_BYTES), part((offset + length).min(size).div_ceil(PART_BYTES)));
+        let from = part(offset / PART_BYTES);
+        let to = part((offset + length).min(size).div_ceil(PART_BYTES));
         let whole = part(size.div_ceil(PART_BYTES));
         if from >= to {
             return;
@@ -111,7 +112,8 @@ impl AccessOrder {
     }
 
     fn up_to(&mut self, from: usize, to: usize) -> Vec<Access> {
-        let (from, to) = (self.reached.max(from), to.min(self.accesses.len()));
+        let from = self.reached.max(from);
+        let to = to.min(self.accesses.len());
         if from >= to {
             return Vec::new();
         }

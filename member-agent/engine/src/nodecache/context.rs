@@ -31,7 +31,9 @@ pub(super) struct Sources {
 impl Sources {
     pub(super) fn of(request: &CacheRequest) -> Arc<Self> {
         let new = |mounts: &[OpenMount], may_change: bool, fallbacks: Vec<Arc<Self>>| {
-            let (root, aliases, mut mounts) = (request.root, request.aliases.clone(), mounts.to_vec());
+            let root = request.root;
+            let aliases = request.aliases.clone();
+            let mut mounts = mounts.to_vec();
             mounts.sort_by_key(|mount| std::cmp::Reverse(mount.path.depth()));
             Arc::new(Self { root, aliases, mounts, may_change, health: Arc::default(), fallbacks })
         };

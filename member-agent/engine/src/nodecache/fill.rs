@@ -37,7 +37,8 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
     let dataset = request.dataset.name.clone();
     let sources = Sources::of(request);
     let (key, listing) = with_index(shared, "load", {
-        let (uid, root) = (uid.clone(), request.root);
+        let uid = uid.clone();
+        let root = request.root;
         move |inner| {
             let key = inner.index.prepared(&uid, root, "")?.key;
             inner.partial.remove(&key);
@@ -54,7 +55,8 @@ pub(super) async fn load(shared: &Arc<Shared>, request: &CacheRequest) -> Result
     let mut after = String::new();
     loop {
         let batch = with_index(shared, "load", {
-            let (key, after) = (key.clone(), after.clone());
+            let key = key.clone();
+            let after = after.clone();
             move |inner| inner.index.missing(&key, &after, BATCH)
         })
         .await?;
@@ -182,7 +184,8 @@ impl Fetch {
     async fn fetch(&self, sources: &Sources) -> Result<Fetched, EngineError> {
         if self.file.listed.is_none() && self.file.digest.is_none() {
             // The preceding listing did not contain the file.
-            let (dataset, path) = (self.dataset.clone(), self.file.path.clone());
+            let dataset = self.dataset.clone();
+            let path = self.file.path.clone();
             return Err(EngineError::SourceDiffers { dataset, path, why: "it is gone" });
         }
         match begin(&self.shared, &self.dataset, self.of.clone(), self.file.clone(), sources).await? {

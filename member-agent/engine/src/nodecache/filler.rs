@@ -31,7 +31,8 @@ impl Filler {
 #[dyn_async]
 impl Filling for Filler {
     async fn fill(&self, offset: u64, length: u64) -> Result<(), EngineError> {
-        let (partial, file) = (&self.partial, &self.partial.origin.file);
+        let partial = &self.partial;
+        let file = &self.partial.origin.file;
         self.orders.record_miss(&self.uid, &file.path, (offset, length), file.bytes);
         loop {
             let mismatches = partial.mismatches();

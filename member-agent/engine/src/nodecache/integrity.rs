@@ -133,7 +133,8 @@ async fn check(shared: &Arc<Shared>, object: Object, pause: fn(u64) -> Duration)
     let Some((open, _lease)) = opened else { return Ok(was_cached.then_some(false)) };
     let mut hasher = Box::<Hasher>::default();
     let found = loop {
-        let (file, start) = (open.file.clone(), hasher.bytes_read());
+        let file = open.file.clone();
+        let start = hasher.bytes_read();
         let end = (start + STEP_BYTES).min(open.object.bytes);
         let read;
         (read, hasher) = blocking(OP, move || Ok((hasher.read_up_to(&file, end), hasher))).await?;
@@ -154,7 +155,8 @@ async fn page(shared: &Arc<Shared>, due: &Due, after: String) -> Result<Option<(
 
 /// See [`crate::Engine::verify`].
 pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Result<(), EngineError> {
-    let (due, own) = (Due::OfDataset(uid.to_owned()), uid.to_owned());
+    let due = Due::OfDataset(uid.to_owned());
+    let own = uid.to_owned();
     let last = with_index(shared, OP, move |inner| inner.index.verification(&own)).await?;
     if last.is_some_and(|last| last.request == request) {
         return Ok(());
@@ -164,7 +166,8 @@ pub(super) async fn verify(shared: &Arc<Shared>, uid: &str, request: &str) -> Re
     while let Some((last, objects)) = page(shared, &due, after).await? {
         after = last;
         for object in objects {
-            let (id, bytes) = (object.id.clone(), object.bytes);
+            let id = object.id.clone();
+            let bytes = object.bytes;
             let Some(is_intact) = check(shared, object, |_| Duration::ZERO).await? else { continue };
             result.files += 1;
             result.bytes += bytes;

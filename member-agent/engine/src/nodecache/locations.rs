@@ -54,8 +54,10 @@ pub(super) fn find(
     paths: &[RelativePath],
     opened: bool,
 ) -> Result<Vec<Option<CachedFile>>, EngineError> {
-    let (inner, now) = (store.lock(), store::now());
-    let (mut found, mut used) = (Vec::new(), Vec::new());
+    let inner = store.lock();
+    let now = store::now();
+    let mut found = Vec::new();
+    let mut used = Vec::new();
     for path in paths {
         let Some((file, Some((tier, last_opened)))) = inner.index.openable(uid, root, path.as_str())?.file else {
             found.push(None);

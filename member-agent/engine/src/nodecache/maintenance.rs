@@ -24,7 +24,8 @@ pub(super) fn begin(shared: &Arc<Shared>) {
     if task.is_some() {
         return;
     }
-    let (weak, mut stopped) = (Arc::downgrade(shared), shared.stopped.subscribe());
+    let weak = Arc::downgrade(shared);
+    let mut stopped = shared.stopped.subscribe();
     let checks = integrity::keep_checking(weak.clone(), shared.check_interval);
     let rounds = async move {
         loop {

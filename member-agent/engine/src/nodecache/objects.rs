@@ -40,7 +40,8 @@ pub(super) async fn open(
         Contents::Filling(..) | Contents::Uncached(_) => None,
     };
     let Some(open) = complete else { return Ok(None) };
-    let (shared, tag) = (shared.clone(), tag.to_owned());
+    let shared = shared.clone();
+    let tag = tag.to_owned();
     blocking("open", move || Ok(has_tag(&shared, &object, &open, &tag)?.then_some(open))).await
 }
 
@@ -63,7 +64,8 @@ fn could_be_md5(tag: &str) -> bool {
 
 /// The tag that a file gets when it is uploaded in one piece.
 fn md5_tag(file: &File, size: u64) -> io::Result<String> {
-    let (mut hasher, mut buffer) = (Md5::new(), vec![0; size.min(PART_BYTES) as usize]);
+    let mut hasher = Md5::new();
+    let mut buffer = vec![0; size.min(PART_BYTES) as usize];
     for offset in (0..size).step_by(PART_BYTES as usize) {
         let part = &mut buffer[..(size - offset).min(PART_BYTES) as usize];
         file.read_exact_at(part, offset)?;

@@ -134,7 +134,9 @@ enum Lookup {
 }
 
 async fn lookup(shared: &Arc<Shared>, uid: &str, root: Root, path: &RelativePath) -> Result<Lookup, EngineError> {
-    let (shared, uid, path) = (shared.clone(), uid.to_owned(), path.to_string());
+    let shared = shared.clone();
+    let uid = uid.to_owned();
+    let path = path.to_string();
     blocking("open", move || lookup_blocking(&shared, &uid, root, &path)).await
 }
 

@@ -202,7 +202,9 @@ impl Origin {
         let Deliveries { backends, mut avoided, .. } = std::mem::take(&mut *deliveries);
         let is_blamed = blames_places && !backends.is_empty();
         for backend in backends.into_iter().filter(|_| is_blamed) {
-            let (dataset, path, place) = (&self.dataset, &self.file.path, backend.name());
+            let dataset = &self.dataset;
+            let path = &self.file.path;
+            let place = backend.name();
             tracing::warn!(dataset, path, place, "a place has delivered a file with the wrong digest");
             avoided.push(backend);
         }
@@ -236,7 +238,8 @@ impl Origin {
         // fallbacks.
         let fallbacks = if self.file.digest.is_some() { usize::MAX } else { 0 };
         let all = held.iter().flat_map(|it| std::iter::once(it).chain(it.fallbacks.iter().take(fallbacks)));
-        let (mut known, mut places) = (self.known_places(), Vec::<(Arc<Place>, Arc<Health>)>::new());
+        let mut known = self.known_places();
+        let mut places = Vec::<(Arc<Place>, Arc<Health>)>::new();
         for found in all.filter_map(|sources| Place::find(sources, &self.file.path)) {
             if !places.iter().any(|(place, _)| place.has_backend_of(&found)) {
                 let health = found.health.clone();
@@ -264,7 +267,8 @@ impl Origin {
         let health: Vec<&Health> = places.iter().map(|(_, health)| &**health).collect();
         let attempt = |at: usize| self.attempt(places[at].0.clone(), offset, length, places.len() > 1);
         let on_outage = |at: usize, error: Option<&EngineError>| {
-            let (place, error) = (places[at].0.backend.name(), error.map(|error| error as &dyn Error));
+            let place = places[at].0.backend.name();
+            let error = error.map(|error| error as &dyn Error);
             tracing::warn!(dataset = self.dataset, place, error, "a place failed or was late: reading from another");
         };
         let read = first_success(&health, attempt, on_outage).await;
@@ -295,7 +299,9 @@ impl Origin {
         // readable.
         if place.tag.initialized() && matches!(read, Err(EngineError::SourceDiffers { .. })) {
             self.is_suspect.store(true, Ordering::Relaxed);
-            let (backend, path, health) = (place.backend.clone(), place.path.clone(), place.health.clone());
+            let backend = place.backend.clone();
+            let path = place.path.clone();
+            let health = place.health.clone();
             place = Arc::new(Place { backend, path, may_change: place.may_change, health, tag: OnceCell::new() });
             read = self.read_from(&place, offset, length).await;
         }

@@ -335,7 +335,8 @@ impl Partial {
         let end = (claim.parts.end as u64 * PART_BYTES).min(self.origin.file.bytes);
         // The memory permit is held until the bytes are written and, for a file that is hashed from memory, until it is
         // hashed.
-        let (mut whole, mut permit) = (None, None);
+        let mut whole = None;
+        let mut permit = None;
         // An empty file has nothing to read, but must still be finished below.
         if end > start {
             let from_peer = if source_only { None } else { self.ask(&context, start, end - start).await };

@@ -58,11 +58,13 @@ fn fetch(shared: &Arc<Shared>, uid: &str, root: Root, accesses: Vec<Access>) {
     if accesses.is_empty() {
         return;
     }
-    let (shared, uid) = (shared.clone(), uid.to_owned());
+    let shared = shared.clone();
+    let uid = uid.to_owned();
     let mut stopped = shared.stopped.subscribe();
     fluvial_runtime::spawn(async move {
         let one = |access: Access| {
-            let (shared, uid) = (&shared, &uid);
+            let shared = &shared;
+            let uid = &uid;
             async move {
                 // A failed prefetch is harmless: a real read retries and gets the error.
                 if let Err(error) = one(shared, uid, root, &access).await {
@@ -82,7 +84,8 @@ async fn one(shared: &Arc<Shared>, uid: &str, root: Root, access: &Access) -> Re
         return Ok(());
     }
     let found = with_index(shared, "replay", {
-        let (uid, path) = (uid.to_owned(), access.path.clone());
+        let uid = uid.to_owned();
+        let path = access.path.clone();
         move |inner| inner.index.openable(&uid, root, &path)
     })
     .await?;

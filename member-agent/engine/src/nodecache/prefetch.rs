@@ -250,7 +250,8 @@ impl Run {
                 }
             }
         }
-        let (shared, budget) = (self.shared.clone(), self.budget.clone());
+        let shared = self.shared.clone();
+        let budget = self.budget.clone();
         blocking("load", move || {
             // Opening the object also updates its last open time.
             let opened = shared.store.open_object(&object, 0)?;

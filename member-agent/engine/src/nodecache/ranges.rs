@@ -57,7 +57,8 @@ mod tests {
                 (0..all.len()).filter(|at| subset & (1 << at) != 0).map(|at| all[at].clone()).collect();
             let ranges = PathRanges::new(&chosen);
             for path in &all {
-                let (expected, path) = (Selection::new(&chosen).contains(path), path.as_str());
+                let expected = Selection::new(&chosen).contains(path);
+                let path = path.as_str();
                 let count =
                     |after| ranges.after(after).filter(|(start, end)| (start.as_str()..*end).contains(&path)).count();
                 assert_eq!((ranges.contains(path), count(""), count(path)), (expected, usize::from(expected), 0));

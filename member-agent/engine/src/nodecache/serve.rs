@@ -34,7 +34,8 @@ pub(super) async fn serve(shared: &Arc<Shared>, asked: SharedRange) -> Result<By
     if let (Some(asked), Some(known)) = (&tag, &known_tag)
         && asked != known
     {
-        let (dataset, path) = (uid, path.to_string());
+        let dataset = uid;
+        let path = path.to_string();
         return Err(EngineError::SourceDiffers { dataset, path, why: "the nodes have different versions of it" });
     }
     let length = length.min(size.saturating_sub(offset));

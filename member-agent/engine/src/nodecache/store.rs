@@ -222,7 +222,8 @@ impl Store {
     pub(super) fn tier_failure(&self, op: &'static str) -> Option<EngineError> {
         let inner = self.lock();
         let found = inner.tier_failure.iter().enumerate().find(|(_, error)| is_backing_off(error))?;
-        let (tier, (_, why)) = (found.0, found.1.as_ref()?);
+        let tier = found.0;
+        let (_, why) = found.1.as_ref()?;
         Some(EngineError::TierFailed { op, tier: key(&self.tiers[tier]), why: why.clone() })
     }
 
@@ -426,7 +427,8 @@ fn verify_unsynced(index: &mut Index, tiers: &[Tier]) -> Result<(), EngineError>
     if unsynced.is_empty() {
         return Ok(());
     }
-    let (mut right, mut lost) = (Vec::new(), Vec::new());
+    let mut right = Vec::new();
+    let mut lost = Vec::new();
     for (object, digest) in unsynced {
         let file = tiers.iter().find(|tier| key(tier) == object.tier).map(|tier| object_path(&tier.dir, &object.id));
         let found = file.and_then(|file| fs::File::open(file).ok()).and_then(|file| {

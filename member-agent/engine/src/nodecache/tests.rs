@@ -289,7 +289,8 @@ async fn fallbacks_supply_only_the_bytes_of_the_version() {
     }
     changed.write("large", &vec![2; large.len()], 2);
     changed.write("small", b"wrong", 1);
-    let (engine, root) = (first.engine(1 << 30), first.version(&["large", "small"], true));
+    let engine = first.engine(1 << 30);
+    let root = first.version(&["large", "small"], true);
     let fallback = |bed: &Bed| Fallback { sources: bed.request("set", root).sources, may_change: true };
     let request = CacheRequest { fallbacks: vec![fallback(&changed)], ..first.request("set", root) };
     engine.prepare(&request).await.unwrap();
@@ -526,7 +527,8 @@ async fn located_files_count_as_opened_only_when_that_is_reported() {
     let names = ["a", "b", "missing"];
     names.iter().for_each(|name| bed.write(name, name.as_bytes(), 1));
     let request = bed.request("set", bed.version(&names, false));
-    let (root, paths) = (request.root, names.map(|name| RelativePath::parse(name).unwrap()));
+    let root = request.root;
+    let paths = names.map(|name| RelativePath::parse(name).unwrap());
     let engine = open_cache(&bed.engine_directory(), &bed.blocks, &[("SSD", 50)]);
     engine.prepare(&request).await.unwrap();
     for path in &paths[..2] {

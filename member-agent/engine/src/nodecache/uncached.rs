@@ -132,7 +132,8 @@ impl Window {
                 self.kept.remove(furthest);
             }
             let Ok(room) = room.clone().try_acquire_owned() else { break };
-            let (contents, served) = (OnceCell::new(), AtomicU64::new(0));
+            let contents = OnceCell::new();
+            let served = AtomicU64::new(0);
             let piece = Arc::new(Piece { number: wanted, contents, served, _reservation: room });
             self.kept.push(piece.clone());
             self.next = wanted + 1;
@@ -186,10 +187,12 @@ mod tests {
 
     /// Simulates reading a file with `under_way` concurrent reads, ordered by `picks`. Returns the bytes fetched.
     fn fetched(pieces: u64, under_way: usize, picks: &[prop::sample::Index]) -> u64 {
-        let (mut window, room) = (Window::default(), Arc::new(Semaphore::new(PIECES)));
+        let mut window = Window::default();
+        let room = Arc::new(Semaphore::new(PIECES));
         let mut reads = 0..pieces * READS;
         let mut waiting: Vec<u64> = reads.by_ref().take(under_way).collect();
-        let (mut bytes, mut picks) = (0, picks.iter().cycle());
+        let mut bytes = 0;
+        let mut picks = picks.iter().cycle();
         while let Some(pick) = picks.next()
             && !waiting.is_empty()
         {
@@ -212,7 +215,8 @@ mod tests {
             under_way in 1_usize..=64,
             picks in prop::collection::vec(any::<prop::sample::Index>(), 1..200),
         ) {
-            let (pieces, whole) = (40, 40 * PIECE);
+            let pieces = 40;
+            let whole = 40 * PIECE;
             let bytes = fetched(pieces, under_way, &picks);
             prop_assert!(bytes <= 2 * whole, "{bytes} of {whole}");
             prop_assert!(under_way > 1 || bytes == whole, "{bytes} of {whole}");

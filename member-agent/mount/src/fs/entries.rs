@@ -101,7 +101,8 @@ impl DatasetFs {
         looks_up: bool,
         mut add: impl FnMut(u64, u64, &OsStr, &FileAttr) -> bool,
     ) -> Result<(), Errno> {
-        let (version, offset) = (version_of(offset), preorder_of(offset));
+        let version = version_of(offset);
+        let offset = preorder_of(offset);
         let (inode, block) = self.directory(ino, (version != 0).then_some(version))?;
         let own = self.attributes(ino.0, &inode.tree, &inode.place.item);
         if offset == 0 && add(ino.0, 1, OsStr::new("."), &own) {

@@ -339,7 +339,8 @@ impl WritableBackend for Directory {
             File::from(below(&parent, name, OFlag::O_WRONLY, 0)?).set_len(size)?;
         }
         if changes.user.is_some() || changes.group.is_some() {
-            let (user, group) = (changes.user.map(Uid::from_raw), changes.group.map(Gid::from_raw));
+            let user = changes.user.map(Uid::from_raw);
+            let group = changes.group.map(Gid::from_raw);
             fchownat(&parent, name, user, group, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         }
         if let Some(mode) = changes.mode {
@@ -350,7 +351,8 @@ impl WritableBackend for Directory {
             std::fs::set_permissions(by_number(&entry), Permissions::from_mode(mode))?;
         }
         if changes.accessed.is_some() || changes.modified.is_some() {
-            let (accessed, modified) = (spec(changes.accessed), spec(changes.modified));
+            let accessed = spec(changes.accessed);
+            let modified = spec(changes.modified);
             utimensat(&parent, name, &accessed, &modified, UtimensatFlags::NoFollowSymlink)?;
         }
         Ok(())
@@ -450,7 +452,8 @@ impl OpenFile for Open {
 
     fn reserve(&self, mode: i32, offset: u64, length: u64) -> io::Result<()> {
         let mode = FallocateFlags::from_bits(mode).ok_or_else(|| errno(libc::EOPNOTSUPP))?;
-        let (offset, length) = (i64::try_from(offset), i64::try_from(length));
+        let offset = i64::try_from(offset);
+        let length = i64::try_from(length);
         let (Ok(offset), Ok(length)) = (offset, length) else { return Err(errno(libc::EFBIG)) };
         Ok(fallocate(&self.file, mode, offset, length)?)
     }
@@ -481,7 +484,8 @@ mod tests {
         let protected = ["config/keys", "absent/keys"].into_iter().map(PathBuf::from).collect();
         let directory = Directory::open(home.path()).unwrap().protecting(protected);
         let owner = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
-        let (path, attrs) = (|name| RelativePath::parse(name).unwrap(), CreateAttrs { mode: 0o755, owner });
+        let path = |name| RelativePath::parse(name).unwrap();
+        let attrs = CreateAttrs { mode: 0o755, owner };
         directory.make_directory(&path("mine"), attrs).unwrap();
         directory.create(&path("config/other"), attrs, OpenMode::default()).unwrap();
         directory.stat(&path("config/keys")).unwrap();
@@ -510,8 +514,8 @@ mod tests {
         let directory = Directory::open(source.path()).unwrap();
         // As on such an export: the process is root, but its files are nobody's and it cannot give them away.
         nix::unistd::setfsuid(Uid::from_raw(65534));
-        let (path, attrs) =
-            (|name| RelativePath::parse(name).unwrap(), CreateAttrs { mode: 0o755, owner: (1234, 1234) });
+        let path = |name| RelativePath::parse(name).unwrap();
+        let attrs = CreateAttrs { mode: 0o755, owner: (1234, 1234) };
         directory.make_directory(&path("directory"), attrs).unwrap();
         directory.create(&path("directory/file"), attrs, OpenMode::default()).unwrap();
         directory.make_link(&path("link"), "directory/file", attrs).unwrap();

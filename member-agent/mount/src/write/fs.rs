@@ -512,8 +512,9 @@ impl Filesystem for WritableFs {
         self.call([], reply, move |shared, reply| {
             respond!(reply, shared.targets().space(), |space: Space| {
                 let unit = u64::from(BLOCK_SIZE);
-                let (all, free, available) =
-                    (space.bytes / unit, space.bytes_free / unit, space.bytes_available / unit);
+                let all = space.bytes / unit;
+                let free = space.bytes_free / unit;
+                let available = space.bytes_available / unit;
                 let longest = u32::try_from(MAX_COMPONENT_BYTES).unwrap_or(u32::MAX);
                 reply.statfs(all, free, available, space.files, space.files_free, BLOCK_SIZE, longest, BLOCK_SIZE);
             });

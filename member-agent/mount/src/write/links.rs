@@ -42,7 +42,8 @@ pub(super) fn check_move(backend: &dyn WritableBackend, from: &RelativePath, to:
     if to.depth() >= from.depth() {
         return Ok(());
     }
-    let (mut waiting, mut searched) = (vec![(from.clone(), to.clone(), backend.stat(from)?.kind)], 0);
+    let mut waiting = vec![(from.clone(), to.clone(), backend.stat(from)?.kind)];
+    let mut searched = 0;
     while let Some((from, to, kind)) = waiting.pop() {
         if kind == Kind::Link {
             let target = backend.read_link(&from)?;

@@ -212,7 +212,8 @@ impl Nodes {
             if !node.gone {
                 self.by_place.remove(&(node.parent, node.name.clone()));
             }
-            (node.gone, node.detached) = (true, true);
+            node.gone = true;
+            node.detached = true;
         }
     }
 
@@ -235,7 +236,8 @@ impl Nodes {
 
     /// Records a rename, which replaces any entry at the destination.
     pub fn renamed(&mut self, parent: u64, name: &str, new_parent: u64, new_name: &str) {
-        let (from, to) = ((parent, Arc::<str>::from(name)), (new_parent, Arc::<str>::from(new_name)));
+        let from = (parent, Arc::<str>::from(name));
+        let to = (new_parent, Arc::<str>::from(new_name));
         if from == to {
             return;
         }
@@ -243,7 +245,8 @@ impl Nodes {
         if let Some(number) = self.by_place.remove(&from)
             && let Some(node) = self.by_number.get_mut(&number)
         {
-            (node.parent, node.name) = (new_parent, to.1.clone());
+            node.parent = new_parent;
+            node.name = to.1.clone();
             self.by_place.insert(to, number);
         }
     }
@@ -356,7 +359,8 @@ mod tests {
     #[test]
     fn removed_inode_is_stale_and_reserved_until_forgotten() {
         let mut nodes = Nodes::default();
-        let (one, two) = (nodes.enter(ROOT, "1", &attr(5, Kind::File)), nodes.enter(ROOT, "2", &attr(6, Kind::File)));
+        let one = nodes.enter(ROOT, "1", &attr(5, Kind::File));
+        let two = nodes.enter(ROOT, "2", &attr(6, Kind::File));
         nodes.renamed(ROOT, "1", ROOT, "2");
         assert_eq!(nodes.path(one).unwrap().as_str(), "2");
         assert_eq!(nodes.path(two).unwrap_err().raw_os_error(), Some(libc::ESTALE));

@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_read_waits_for_its_predecessor_but_not_for_other_reads() {
-        let (order, done) = (ReadOrder::default(), Mutex::new(Vec::new()));
+        let order = ReadOrder::default();
+        let done = Mutex::new(Vec::new());
         let read = |range: Range<u64>| order.run(range.clone(), || done.lock().unwrap().push(range.start));
         std::thread::scope(|scope| {
             order.run(0..10, || {

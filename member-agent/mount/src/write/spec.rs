@@ -215,7 +215,8 @@ impl Opener {
         specs: &[WriteTargetSpec],
         unfinished: &[Unfinished],
     ) -> Result<WriteTargets, OpenError> {
-        let (mut placed, mut hidden) = (Vec::new(), Vec::new());
+        let mut placed = Vec::new();
+        let mut hidden = Vec::new();
         for (index, spec) in specs.iter().enumerate() {
             let spec = &WriteTargetSpec { hold: None, ..spec.clone() };
             let uri = spec.uri.clone();
@@ -268,7 +269,8 @@ impl Opener {
             }
             _ => {
                 let own = Owner { uid: nix::unistd::geteuid().as_raw(), gid: nix::unistd::getegid().as_raw() };
-                let (staging, cache) = (self.staging.clone(), self.cache.clone());
+                let staging = self.staging.clone();
+                let cache = self.cache.clone();
                 let settings = Settings { index, path, owner: spec.owner.unwrap_or(own), staging, cache };
                 Arc::new(S3Target::open(&location, settings, Handle::current())?)
             }

@@ -70,7 +70,8 @@ impl Staging {
             }
             fs::remove_file(&path)?;
         }
-        let (used, next) = (AtomicU64::new(0), AtomicU64::new(1));
+        let used = AtomicU64::new(0);
+        let next = AtomicU64::new(1);
         Ok((
             Self(Arc::new(Inner { files: Mutex::default(), directory: directory.to_owned(), most, used, next })),
             unfinished,

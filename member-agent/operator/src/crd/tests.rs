@@ -176,7 +176,8 @@ fn names_and_columns_match_fluid() {
     for (name, short, cluster, status, scale, columns) in FLUID {
         let kind = kinds().find(|kind| kind.info.group == DATA_GROUP && kind.info.kind == *name).unwrap();
         let definition = definition(kind);
-        let (spec, version) = (&definition["spec"], &definition["spec"]["versions"][0]);
+        let spec = &definition["spec"];
+        let version = &definition["spec"]["versions"][0];
         assert_eq!(spec["names"]["shortNames"][0].as_str().unwrap_or_default(), *short, "{name}");
         assert_eq!(spec["scope"] == "Cluster", *cluster, "{name}");
         assert_eq!(version.pointer("/subresources/status").is_some(), *status, "{name}");

@@ -54,14 +54,16 @@ fn phase_and_reason(
 
 #[test]
 fn every_state_has_its_phase_and_its_reason() {
-    let (plain, ready) = (dataset(), ready());
+    let plain = dataset();
+    let ready = ready();
     let mut brought = dataset();
     brought.metadata.labels.insert(FROM_HUB.to_owned(), "true".to_owned());
     let mut foreign = dataset();
     foreign.spec.mounts = vec![Mount { mount_point: "ceph://10.0.0.1:6789".into(), ..Mount::default() }];
     let problem = |retrying| Problem { reason: "NotFound".into(), message: "no bucket".into(), retrying };
     let broken = |retrying| DatasetState { problem: Some(problem(retrying)), ..DatasetState::default() };
-    let (away, refused) = (Refusal::HubUnreachable("gone".into()), Refusal::Final("no".into()));
+    let away = Refusal::HubUnreachable("gone".into());
+    let refused = Refusal::Final("no".into());
     let runtime = BoundRuntime { kind: Some("AlluxioRuntime".into()), ..BoundRuntime::default() };
     let alluxio = Some(&runtime);
     let stale = |retrying| DatasetState { problem: Some(problem(retrying)), ..ready.clone() };
@@ -99,7 +101,8 @@ fn every_state_has_its_phase_and_its_reason() {
 
 #[test]
 fn read_only_volume_is_explained_only_if_writing_was_requested() {
-    let (mut dataset, mut state) = (dataset(), ready());
+    let mut dataset = dataset();
+    let mut state = ready();
     let is_explained =
         |dataset: &Dataset, state: &DatasetState| served_message(dataset, Some(state)).contains("but not write");
     assert!(!is_explained(&dataset, &state));
@@ -115,7 +118,8 @@ fn read_only_volume_is_explained_only_if_writing_was_requested() {
 
 #[test]
 fn status_has_numeric_and_text_sizes_and_is_idempotent() {
-    let (mut dataset, ready) = (dataset(), ready());
+    let mut dataset = dataset();
+    let ready = ready();
     let status_at = |dataset: &Dataset, second| {
         let now = Timestamp::from_second(second).unwrap();
         let dataset_state = Some(&ready);
@@ -142,7 +146,9 @@ fn status_has_numeric_and_text_sizes_and_is_idempotent() {
 
 #[test]
 fn first_status_of_a_new_dataset_is_deferred() {
-    let (mut dataset, runtime, ready) = (dataset(), BoundRuntime::default(), ready());
+    let mut dataset = dataset();
+    let runtime = BoundRuntime::default();
+    let ready = ready();
     let at = |second| Timestamp::from_second(second).unwrap();
     dataset.metadata.creation_timestamp = Some(at(100));
     let waits = |dataset: &Dataset, runtime, known_as, dataset_state, now| {
@@ -159,7 +165,8 @@ fn first_status_of_a_new_dataset_is_deferred() {
         }
         .status_delay(at(100))
     };
-    let (runtime, away) = (Some(&runtime), Refusal::HubUnreachable("gone".into()));
+    let runtime = Some(&runtime);
+    let away = Refusal::HubUnreachable("gone".into());
     assert_eq!(waits(&dataset, runtime, Ok("set"), None, 102), Some(Duration::from_secs(3)));
     assert_eq!(waits(&dataset, runtime, Ok("set"), None, 105), None, "it takes long");
     assert_eq!(waits(&dataset, runtime, Ok("set"), Some(&ready), 102), None, "it is served");
@@ -171,7 +178,9 @@ fn first_status_of_a_new_dataset_is_deferred() {
 
 #[test]
 fn first_status_is_deferred_while_other_new_datasets_make_progress() {
-    let (mut dataset, runtime, ready) = (dataset(), BoundRuntime::default(), ready());
+    let mut dataset = dataset();
+    let runtime = BoundRuntime::default();
+    let ready = ready();
     let at = |second| Timestamp::from_second(second).unwrap();
     dataset.metadata.creation_timestamp = Some(at(0));
     let surroundings = &Surroundings::default();
@@ -201,7 +210,8 @@ fn a_claim_finds_the_volume_of_its_dataset() {
     dataset.spec.access_modes = vec!["ReadOnlyMany".into(), "ReadWriteMany".into()];
     let [name, second] = volume_names(&dataset);
     assert_eq!((name.as_str(), second.as_str()), ("vision-set", "vision-set-01234567"));
-    let (volume, claim) = (volume(&dataset, &name, "vision/set-a", "csi.fluvial.io"), claim(&dataset));
+    let volume = volume(&dataset, &name, "vision/set-a", "csi.fluvial.io");
+    let claim = claim(&dataset);
     assert_eq!(volume["spec"]["csi"]["volumeHandle"], "vision/set-a");
     assert_eq!(claim["spec"]["selector"]["matchLabels"], volume["metadata"]["labels"]);
     for field in ["accessModes", "storageClassName"] {

@@ -72,7 +72,8 @@ impl PodHistory {
                     let line: String = redact(line, secrets.iter().copied()).chars().take(MAX_PROBLEM_CHARS).collect();
                     format!("; the last log line of pod {}: {line}", pod.name_any())
                 });
-                (*at, has_read) = (Instant::now(), true);
+                *at = Instant::now();
+                has_read = true;
             }
             if let Some((problem, quote)) = node.problem.as_mut().zip(quote.as_ref()) {
                 problem.push_str(quote);
@@ -87,7 +88,8 @@ async fn last_log_line(api: &Api<Pod>, pod: &Pod) -> Option<String> {
     let container = Some(pod.spec.as_ref()?.containers.first()?.name.clone());
     let tail =
         LogParams { container, tail_lines: Some(LOG_LINES), limit_bytes: Some(LOG_BYTES), ..LogParams::default() };
-    let (log, mut bytes) = (api.log_stream(&pod.name_any(), &tail).await.ok()?, Vec::new());
+    let log = api.log_stream(&pod.name_any(), &tail).await.ok()?;
+    let mut bytes = Vec::new();
     std::pin::pin!(log).read_to_end(&mut bytes).await.ok()?;
     if bytes.len() as u64 >= LOG_BYTES.unsigned_abs() {
         return None;

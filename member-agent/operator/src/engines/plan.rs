@@ -119,7 +119,8 @@ impl Changes {
 
 /// The restarts of the containers of a node's pods.
 fn exits<'a>(pods: impl Iterator<Item = &'a Arc<Pod>>, secrets: &[&str]) -> Option<Exits> {
-    let (mut count, mut latest) = (0, None::<Exits>);
+    let mut count = 0;
+    let mut latest = None::<Exits>;
     for pod in pods {
         let Some(role) = Role::ALL.into_iter().find(|role| has_role(pod, *role)) else { continue };
         for container in pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten()) {

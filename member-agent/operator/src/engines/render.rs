@@ -77,7 +77,8 @@ fn prepend(list: &mut Value, first: impl IntoIterator<Item = Value>) {
 
 /// Adds a volume, and mounts it in every container.
 fn add_volume(spec: &mut Value, name: &str, mut volume: Value, mut mount: Value) {
-    (volume["name"], mount["name"]) = (name.into(), name.into());
+    volume["name"] = name.into();
+    mount["name"] = name.into();
     prepend(&mut spec["volumes"], [volume]);
     for list in ["initContainers", "containers"] {
         items_mut(spec, list).for_each(|container| prepend(&mut container["volumeMounts"], [mount.clone()]));
@@ -280,8 +281,11 @@ impl Renderer<'_> {
 
     /// The pod of a component, or why the profile or class cannot run it.
     pub(super) fn pod(&self, node: &NodeReport, component: &ComponentReport) -> Result<Value, String> {
-        let (role, directory, engine) = (component.role, &node.directory, &self.work.engine);
-        let (mut spec, name) = (self.base_spec(role), self.pod_name(&node.node, role));
+        let role = component.role;
+        let directory = &node.directory;
+        let engine = &self.work.engine;
+        let mut spec = self.base_spec(role);
+        let name = self.pod_name(&node.node, role);
         if spec["containers"][0]["image"].as_str().is_none_or(str::is_empty) {
             return Err(format!(
                 "{engine} names no image for its {}, and a runtime's image is not used",
@@ -307,7 +311,8 @@ impl Renderer<'_> {
             spec["imagePullSecrets"] = own.chain(&self.settings.pull_secrets).cloned().collect();
         }
         if let Some(service) = self.service_name(role) {
-            (spec["hostname"], spec["subdomain"]) = (name.as_str().into(), service.into());
+            spec["hostname"] = name.as_str().into();
+            spec["subdomain"] = service.into();
         }
         let mut metadata = self.metadata(&name);
         metadata["labels"][ROLE] = role.as_str().into();

@@ -70,9 +70,10 @@ fn only_fuse_clients_are_privileged() {
 
 #[test]
 fn the_charts_variables_reach_an_engines_container() {
-    let (source, variable) = (images("image"), json!({ "name": "TEAM", "value": "ml" }));
-    let (work, settings) =
-        (work("juicefs", &source), PodSettings { env: vec![variable.clone()], ..Default::default() });
+    let source = images("image");
+    let variable = json!({ "name": "TEAM", "value": "ml" });
+    let work = work("juicefs", &source);
+    let settings = PodSettings { env: vec![variable.clone()], ..Default::default() };
     let node = node(&work, Role::Client);
     let pod = Renderer { settings: &settings, ..renderer(&work, &source) }.pod(&node, &node.components[0]).unwrap();
     assert!(pod["spec"]["containers"][0]["env"].as_array().unwrap().contains(&variable), "{pod}");
@@ -129,8 +130,10 @@ fn class_pods_have_host_names_and_their_own_config_maps() {
             "template": { "spec": { "initContainers": [{}], "containers": [{ "image": "i", "command": ["run"] }] } },
         } },
     }));
-    let (pod, work) = (render("cache/c", &source, Role::Master).unwrap(), work("cache/c", &source));
-    let (spec, renderer) = (&pod["spec"], renderer(&work, &source));
+    let pod = render("cache/c", &source, Role::Master).unwrap();
+    let work = work("cache/c", &source);
+    let spec = &pod["spec"];
+    let renderer = renderer(&work, &source);
     assert_eq!(spec["hostname"], work.component_name("master") + "-0");
     assert_eq!(spec["subdomain"], renderer.services()[0]["metadata"]["name"]);
     assert_eq!(spec["volumes"][1]["configMap"]["name"], renderer.config_maps()[0]["metadata"]["name"]);

@@ -217,7 +217,8 @@ impl<'a> Planner<'a> {
 
     fn pods(&self) -> Vec<Step<'a>> {
         let check = |step: Step<'a>| {
-            let (pod, namespace) = (step.object, step.object.namespace()?);
+            let pod = step.object;
+            let namespace = step.object.namespace()?;
             let phase = pod.data["status"]["phase"].as_str().unwrap_or_default();
             if ["Succeeded", "Failed"].contains(&phase) || pod.data["spec"]["nodeName"].is_null() {
                 return None;

@@ -95,7 +95,8 @@ impl Controller {
             self.claims.expire();
             let mut before = std::mem::take(&mut waits);
             for waiting in self.workloads.waiting() {
-                let (key, now) = (waiting.key(), Instant::now());
+                let key = waiting.key();
+                let now = Instant::now();
                 let new = || Wait {
                     since: now,
                     progress: (0, now),
@@ -108,7 +109,8 @@ impl Controller {
                 if wait.resume <= now
                     && let Err(error) = self.reconcile(&waiting, &mut wait).await
                 {
-                    let (namespace, name) = (waiting.namespace(), waiting.object.name_any());
+                    let namespace = waiting.namespace();
+                    let name = waiting.object.name_any();
                     tracing::warn!(namespace, name, error = chain(&error), "cannot update a Workload; retrying");
                     wait.resume = Instant::now() + RETRY;
                 }
@@ -194,7 +196,8 @@ impl Controller {
         if progress != wait.progress.0 {
             wait.progress = (progress, Instant::now());
         }
-        let (in_all, without_progress) = (wait.since.elapsed(), wait.progress.1.elapsed());
+        let in_all = wait.since.elapsed();
+        let without_progress = wait.progress.1.elapsed();
         let (state, mut message) =
             admission::decide(&findings, Waited { in_all, without_progress, retries: waiting.check.retries });
         message.truncate(message.floor_char_boundary(MESSAGE_BYTES));

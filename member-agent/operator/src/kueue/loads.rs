@@ -53,7 +53,8 @@ impl Loads {
         }
         for object in informer.state().iter().filter(|object| object.metadata.deletion_timestamp.is_none()) {
             let Some(digest) = object.labels().get(DIGEST) else { continue };
-            let (name, status) = (object.name_any(), serde_json::from_value(object.data["status"].clone()));
+            let name = object.name_any();
+            let status = serde_json::from_value(object.data["status"].clone());
             let loads = self.0.entry((object.namespace().unwrap_or_default(), digest.clone())).or_default();
             loads.retain(|load| load.name != name);
             loads.push(Load { name, status: status.unwrap_or_default(), created: None });
@@ -85,7 +86,8 @@ impl Loads {
         spec: DataLoadSpec,
         joined: &mut Joined,
     ) -> Result<(Finding, Reason), Error> {
-        let (namespace, digest) = (spec.dataset.namespace.clone(), short_hash(&serde_json::to_string(&spec)?, 32));
+        let namespace = spec.dataset.namespace.clone();
+        let digest = short_hash(&serde_json::to_string(&spec)?, 32);
         let own = joined.get(&digest);
         // Remember that the load is done, because its object may expire while the Workload waits for another load.
         if let Some((_, done @ Finding::Done(_))) = own {

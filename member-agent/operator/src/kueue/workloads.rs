@@ -44,7 +44,8 @@ pub struct Waiting {
 impl Waiting {
     /// A key that identifies this wait. It changes when the Workload is evicted and gets quota again.
     pub fn key(&self) -> String {
-        let (uid, Check { name, retries, .. }) = (self.object.uid().unwrap_or_default(), &self.check);
+        let uid = self.object.uid().unwrap_or_default();
+        let Check { name, retries, .. } = &self.check;
         format!("{uid}/{name}/{retries}/{}", self.workload.reserved_at)
     }
 
@@ -88,7 +89,8 @@ impl Workloads {
 
     /// The Workloads that wait for this controller's checks, in the order in which they got their quota.
     pub fn waiting(&self) -> Vec<Waiting> {
-        let (checks, mut waiting) = (self.checks(), Vec::new());
+        let checks = self.checks();
+        let mut waiting = Vec::new();
         for object in self.workloads.state().iter().filter(|object| object.metadata.deletion_timestamp.is_none()) {
             let Some(workload) = Workload::waiting(&object.data) else { continue };
             for check in workload.checks.iter().filter(|check| check.state == "Pending") {

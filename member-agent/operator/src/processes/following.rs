@@ -25,7 +25,8 @@ impl Context {
         let states = self.dataset_states();
         let cache =
             states.get(&on_hub)?.cache.as_ref().filter(|it| it.write_targets.is_empty() && !it.served_by_fluid)?;
-        let (uid, root) = (cache.dataset.uid.clone(), cache.root.clone());
+        let uid = cache.dataset.uid.clone();
+        let root = cache.root.clone();
         Some(VersionId {
             dataset: dataset.to_owned(),
             uid,

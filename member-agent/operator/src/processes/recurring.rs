@@ -31,7 +31,8 @@ impl Context {
         process: &DataProcess,
         repetition: &Repetition,
     ) -> Result<Action, Error> {
-        let (meta, kind) = (&process.metadata, resource(&DataProcess::INFO));
+        let meta = &process.metadata;
+        let kind = resource(&DataProcess::INFO);
         let runs = self.runs_of(&meta.uid)?;
         let runs: Vec<_> =
             runs.iter().map(|run| Run { name: &run.metadata.name, status: run.operation_status() }).collect();

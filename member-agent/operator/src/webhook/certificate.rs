@@ -35,7 +35,8 @@ impl Certificate {
     pub(super) fn new(host: String) -> Result<Self, Error> {
         let made = OffsetDateTime::now_utc();
         let mut params = CertificateParams::new(vec![host])?;
-        (params.not_before, params.not_after) = (made - SKEW, made + LIFETIME);
+        params.not_before = made - SKEW;
+        params.not_after = made + LIFETIME;
         let key = KeyPair::generate()?;
         let certificate = params.self_signed(&key)?;
         Ok(Self { certificate, key, made })

@@ -85,7 +85,8 @@ mod tests {
                 "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "set" } }],
             } });
             add(&mut pod, &[("data".to_owned(), "set".to_owned())], &sidecar);
-            let (spec, first) = (&pod["spec"], &pod["spec"]["initContainers"][0]);
+            let spec = &pod["spec"];
+            let first = &pod["spec"]["initContainers"][0];
             let arguments = first["args"].as_array().unwrap().iter().filter_map(Value::as_str);
             assert_eq!(arguments.filter(|it| it.starts_with("--path")).collect::<Vec<_>>(), expected);
             assert_eq!(spec["volumes"][0], json!({ "name": "data", "emptyDir": {} }));

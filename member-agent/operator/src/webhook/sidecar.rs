@@ -91,7 +91,8 @@ pub fn choose<'a>(
     }
     let can_mount =
         |labels: &Labels| labels.get(WITHOUT_MOUNTS.0).is_none_or(|it| it != WITHOUT_MOUNTS.1) && chart.runs_on(labels);
-    let (node_agent, mut without) = (json!({ "spec": chart.node_agents() }), false);
+    let node_agent = json!({ "spec": chart.node_agents() });
+    let mut without = false;
     for (name, labels) in machines.filter(|(name, labels)| can_mount(labels) && fits(pod, name, labels)) {
         if fits(&node_agent, name, labels) {
             return ServedBy::Machine;

@@ -125,7 +125,8 @@ impl Files {
         endpoint: Option<ReadEndpoint>,
         meter: Arc<Meter>,
     ) -> Self {
-        let (trees, sources) = (Trees::new(link, blocks), Cache::new(OPEN_PLACES));
+        let trees = Trees::new(link, blocks);
+        let sources = Cache::new(OPEN_PLACES);
         let (cache_bytes, peer_bytes, source_bytes) = Default::default();
         Self {
             endpoint,
@@ -314,7 +315,8 @@ impl View {
         };
         let on_outage = |rank: usize, error: Option<&ReadError>| {
             let place = self.places[order[rank]].endpoints.first().map(|endpoint| endpoint.uri.to_string());
-            let (dataset, error) = (&self.version.dataset.name, error.map(ToString::to_string));
+            let dataset = &self.version.dataset.name;
+            let error = error.map(ToString::to_string);
             tracing::warn!(dataset, place, error, "a place failed or was late: reading from another");
         };
         first_success(&health, attempt, on_outage).await.map_err(|errors| {
@@ -368,7 +370,8 @@ impl View {
     }
 
     fn avoid(&self, place: &Place, path: &RelativePath, file: &File) {
-        let (path, uri) = (path.as_str(), place.endpoints.first().map(|endpoint| endpoint.uri.to_string()));
+        let path = path.as_str();
+        let uri = place.endpoints.first().map(|endpoint| endpoint.uri.to_string());
         tracing::warn!(path, place = uri, "a place has delivered a file with the wrong digest");
         self.files.wrong_files.insert((place.key, file.digest), ());
     }
@@ -440,7 +443,8 @@ impl Reader {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let (view, length) = (&self.view, range.end - range.start);
+        let view = &self.view;
+        let length = range.end - range.start;
         let (data, counter) = if let Some(data) = self.read_cache(range.start, length).await? {
             (data, &view.files.cache_bytes)
         } else {
@@ -490,7 +494,8 @@ impl Reader {
         // Nodes serve only whole parts.
         let offset = range.start / PART_BYTES * PART_BYTES;
         let length = range.end.next_multiple_of(PART_BYTES).min(self.file.size) - offset;
-        let (uid, root) = (self.view.version.dataset.uid.clone(), self.view.version.root);
+        let uid = self.view.version.dataset.uid.clone();
+        let root = self.view.version.root;
         let parts =
             SharedRange { uid, root, path: self.path.clone(), digest: self.file.digest, tag: None, offset, length };
         let data = nodes.read(&parts).await?.data;

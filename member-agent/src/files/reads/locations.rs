@@ -36,7 +36,8 @@ impl LocationTables {
 
     /// Returns a recent table of the version, building one if necessary. Concurrent readers wait for the same table.
     pub(super) async fn get(&self, engine: &dyn Engine, version: &DatasetVersion) -> Result<Arc<File>, EngineError> {
-        let (uid, root) = (&version.dataset.uid, version.root);
+        let uid = &version.dataset.uid;
+        let root = version.root;
         let Ok(slot) = self.0.get_or_insert_with(uid, || Ok::<_, Infallible>(Arc::default()));
         let mut slot = slot.lock().await;
         let started = Instant::now();

@@ -156,7 +156,8 @@ impl Api {
             return Err(S3Error::with_message(S3ErrorCode::NoSuchBucket, message));
         }
         let encode = |text| encode(input.encoding_type.as_ref(), text);
-        let (mut objects, mut prefixes) = (Vec::new(), Vec::new());
+        let mut objects = Vec::new();
+        let mut prefixes = Vec::new();
         for (key, file) in entries {
             match file {
                 None => prefixes.push(dto::CommonPrefix { prefix: Some(encode(key)) }),

@@ -79,10 +79,12 @@ impl Server {
     }
 
     pub(crate) async fn run(mut self, files: Arc<Files>, link: HubLink, cancel: CancellationToken) {
-        let (grants, budget) = (Arc::new(Grants::new(files, link)), Arc::new(Semaphore::new(body::BUDGET)));
+        let grants = Arc::new(Grants::new(files, link));
+        let budget = Arc::new(Semaphore::new(body::BUDGET));
         let service = s3::service(grants.clone(), budget.clone());
         // The results of these tasks are ignored, because each client reports the failure of its own connection.
-        let (mut remote, mut local) = (JoinSet::new(), JoinSet::new());
+        let mut remote = JoinSet::new();
+        let mut local = JoinSet::new();
         loop {
             let accepted = tokio::select! {
                 () = cancel.cancelled() => break,
@@ -92,7 +94,8 @@ impl Server {
                     accepted.map(|(stream, _)| remote.spawn(serve(stream, service.clone())))
                 }
                 accepted = self.socket.accept(), if local.len() < MAX_CONNECTIONS => {
-                    let (grants, budget) = (grants.clone(), budget.clone());
+                    let grants = grants.clone();
+                    let budget = budget.clone();
                     accepted.map(|stream| local.spawn(async move { socket::serve(stream, &grants, &budget).await }))
                 }
             };

@@ -56,7 +56,8 @@ impl Trees {
 
     /// The first entry of a directory whose name is at least `name`.
     async fn seek(&self, directory: BlockHash, name: &str) -> Result<Option<PageEntry>, ReadError> {
-        let (mut current, mut following) = (Some(directory), None);
+        let mut current = Some(directory);
+        let mut following = None;
         while let Some(hash) = current {
             match &*self.node(hash).await? {
                 Node::Page(entries) => match entries.get(entries.partition_point(|entry| entry.name.as_str() < name)) {
@@ -80,7 +81,8 @@ impl Trees {
     /// The regular file that `path` leads to, and its path without links.
     pub(super) async fn file(&self, root: Root, path: &str) -> Result<Option<(RelativePath, File)>, ReadError> {
         let mut rest: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
-        let (mut directories, mut links) = (vec![(root.block(), RelativePath::root())], 0);
+        let mut directories = vec![(root.block(), RelativePath::root())];
+        let mut links = 0;
         while let (Some(name), Some((directory, above))) = (rest.pop(), directories.last()) {
             let Ok(path) = above.join(&name) else {
                 match name.as_str() {
@@ -139,7 +141,8 @@ impl Trees {
             let (name, below) = from.split_at(from.find('/').map_or(from.len(), |at| at + 1));
             let Some(entry) = self.seek_key(directory, name).await? else { continue };
             let key = key(&entry);
-            let (full, below) = (format!("{path}{key}"), if key == name { below } else { "" });
+            let full = format!("{path}{key}");
+            let below = if key == name { below } else { "" };
             match entry.item {
                 Item::File(file) => return Ok(Some((full, Some(file)))),
                 Item::Symlink { .. } => match self.file(root, &full).await? {

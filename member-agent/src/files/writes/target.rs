@@ -42,7 +42,8 @@ pub(super) async fn check_links(target: &dyn Target, from: &RelativePath, to: &R
     if to.depth() >= from.depth() || to.is_root() {
         return Ok(());
     }
-    let (mut waiting, mut searched) = (vec![(from.clone(), to.clone(), target.stat(from.clone()).await?)], 0);
+    let mut waiting = vec![(from.clone(), to.clone(), target.stat(from.clone()).await?)];
+    let mut searched = 0;
     while let Some((from, to, kind)) = waiting.pop() {
         match kind {
             Kind::Symlink { target } if check_link(&from, &target).is_ok() => {

@@ -68,7 +68,8 @@ impl Uploads {
     pub(super) async fn write(&self, key: &str, offset: u64, data: Bytes, commit: bool) -> Result<(), Problem> {
         let lost =
             || problem(Reason::UploadLost, "the agent no longer has the start of the upload; send the file again");
-        let (sender, (done, result)) = (self.open().get(key).cloned().ok_or_else(lost)?, oneshot::channel());
+        let sender = self.open().get(key).cloned().ok_or_else(lost)?;
+        let (done, result) = oneshot::channel();
         sender.send(Chunk { offset, data, commit, done }).await.map_err(|_| lost())?;
         result.await.map_err(|_| lost())?
     }

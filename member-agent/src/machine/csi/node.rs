@@ -157,7 +157,8 @@ impl node_server::Node for Node {
             let writable = self.volumes.stage_writable(dataset, &self.writable).await;
             staged = writable.map_err(|error| refused(&error))?.unwrap_or(staged);
         }
-        let (volumes, directory) = (self.volumes.clone(), staged.clone());
+        let volumes = self.volumes.clone();
+        let directory = staged.clone();
         let group = fs_group(request.volume_capability.as_ref())?;
         if let Some(extra) = blocking(move || Ok(volumes.extra_mount(&directory, group))).await? {
             // A running pod keeps the mount that it started with.

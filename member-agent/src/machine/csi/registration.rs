@@ -86,7 +86,8 @@ impl registration_server::Registration for Plugin {
 fn with_valid_authority(call: UnixStream) -> DuplexStream {
     let (ours, theirs) = tokio::io::duplex(BUFFER);
     fluvial_runtime::spawn(async move {
-        let ((from, mut to), (mut answers, server)) = (call.into_split(), tokio::io::split(theirs));
+        let (from, mut to) = call.into_split();
+        let (mut answers, server) = tokio::io::split(theirs);
         let ended = tokio::select! {
             ended = rewrite_authority(from, server) => ended,
             ended = tokio::io::copy(&mut answers, &mut to) => ended.map(drop),
@@ -110,7 +111,8 @@ async fn rewrite_authority(mut from: impl AsyncRead + Unpin, mut to: impl AsyncW
     let mut preface = [0; PREFACE];
     from.read_exact(&mut preface).await?;
     to.write_all(&preface).await?;
-    let (mut decoder, mut encoder) = (Decoder::new(), Encoder::new());
+    let mut decoder = Decoder::new();
+    let mut encoder = Encoder::new();
     loop {
         let mut head = [0; HEAD];
         match from.read_exact(&mut head).await {

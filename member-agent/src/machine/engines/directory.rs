@@ -176,7 +176,8 @@ impl EngineDirectory {
         self.unmount()?;
         // Rename the mount point before deleting it. The rename fails if something is mounted there, and no client
         // mounts at the new name.
-        let (mount_point, retired) = (self.mount_point(), self.0.join("retired"));
+        let mount_point = self.mount_point();
+        let retired = self.0.join("retired");
         remove_mount_points(&retired)?;
         unless_missing(fs::rename(&mount_point, &retired))?;
         remove_mount_points(&retired)?;

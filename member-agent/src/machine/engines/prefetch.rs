@@ -43,7 +43,8 @@ impl Range {
     fn read(&self) -> io::Result<()> {
         let mut file = File::open(&self.file)?;
         // Drop cached pages: reads served from the page cache would never reach the engine.
-        let (offset, length) = (self.offset.cast_signed(), self.length.cast_signed());
+        let offset = self.offset.cast_signed();
+        let length = self.length.cast_signed();
         posix_fadvise(&file, offset, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         file.seek(SeekFrom::Start(self.offset))?;
         io::copy(&mut BufReader::with_capacity(1 << 20, file.take(self.length)), &mut io::sink()).map(drop)
@@ -83,7 +84,9 @@ impl Prefetch<'_> {
         pass: Pass,
         progress: &watch::Sender<PrefetchProgress>,
     ) -> Result<(), TransferError> {
-        let (path, is_first, length) = (range.file.clone(), range.offset == 0, range.length);
+        let path = range.file.clone();
+        let is_first = range.offset == 0;
+        let length = range.length;
         if pass == Pass::Read
             && let Err(error) = fluvial_runtime::spawn_blocking(move || range.read()).await.map_err(io::Error::from).flatten()
             // The dataset can change during the load, so a file that has been deleted is no error.
@@ -114,7 +117,8 @@ impl Prefetch<'_> {
         progress: &watch::Sender<PrefetchProgress>,
     ) -> Result<(), TransferError> {
         let root = self.serving.directory.join(path);
-        let (mount, target) = (self.serving.directory.clone(), root.clone());
+        let mount = self.serving.directory.clone();
+        let target = root.clone();
         let inspect =
             move || if is_below(&target, &mount) { target.metadata() } else { Err(io::ErrorKind::NotFound.into()) };
         let metadata = fluvial_runtime::spawn_blocking(inspect).await.map_err(io::Error::from).flatten();

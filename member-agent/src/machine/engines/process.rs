@@ -97,7 +97,8 @@ pub(super) fn rotate_log(directory: &EngineDirectory, role: Role) -> io::Result<
 
 /// The last line of a component's log that is not part of a stack trace.
 pub(super) fn last_log_line(directory: &EngineDirectory, role: Role) -> Option<String> {
-    let (mut log, mut tail) = (File::open(directory.file(role, "log")).ok()?, Vec::new());
+    let mut log = File::open(directory.file(role, "log")).ok()?;
+    let mut tail = Vec::new();
     // Read only the end of the log. If the log is shorter than that, the seek fails and all of it is read.
     let is_cut = log.seek(SeekFrom::End(-16_384)).is_ok();
     log.read_to_end(&mut tail).ok()?;

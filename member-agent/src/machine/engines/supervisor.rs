@@ -102,7 +102,8 @@ impl<'a> Supervisor<'a> {
         };
         let directory = engines.directory(&work.dataset.uid);
         let unprepared = |error| fail(format!("prepare {}: {error}", directory.0.display()));
-        let (identity, prober) = (directory.create().map_err(unprepared)?, Prober::new().map_err(unprepared)?);
+        let identity = directory.create().map_err(unprepared)?;
+        let prober = Prober::new().map_err(unprepared)?;
         engines.data_changed.send_replace(());
         // Components outlive the agent, so some may be installed already. None counts as ready before it is probed.
         let installed = |role| Some(ComponentReport { role, revision: directory.revision(role)?, ready: false });
@@ -252,7 +253,9 @@ impl<'a> Supervisor<'a> {
     /// Stops the components that have changed, and writes the new ones.
     async fn install(&mut self, is_needed: bool) -> Result<Arc<Plan>, String> {
         let (plan, cache) = self.render(is_needed)?;
-        let (plan, salt, directory) = (Arc::new(plan), self.identity.salt.clone(), self.directory.clone());
+        let plan = Arc::new(plan);
+        let salt = self.identity.salt.clone();
+        let directory = self.directory.clone();
         let report =
             |one: &Component| ComponentReport { role: one.role, revision: plan.revision(one, &salt), ready: false };
         let components: Vec<_> = plan.components.iter().map(report).collect();
@@ -268,7 +271,8 @@ impl<'a> Supervisor<'a> {
         let installed = fluvial_runtime::spawn_blocking(move || directory.install(&written, &salt, &cache)).await;
         installed.map_err(io::Error::from).flatten().map_err(failed)?;
         self.directory.remove_old_secrets(&plan, self.secrets).map_err(failed)?;
-        (self.report.components, self.report.folders) = (components, plan.folders.clone());
+        self.report.components = components;
+        self.report.folders = plan.folders.clone();
         self.restarts.clear();
         self.unready_since.clear();
         Ok(self.plan.insert(plan).clone())
@@ -313,7 +317,8 @@ impl<'a> Supervisor<'a> {
         let count = self.report.exits.as_ref().map_or(0, |exits| exits.count).saturating_add(1);
         let exits =
             Exits { count, time: jiff::Timestamp::now(), role, cause: format!("its last log line: {last_line}") };
-        let (dataset, log) = (format!("{}/{}", dataset.namespace, dataset.name), self.directory.file(role, "log"));
+        let dataset = format!("{}/{}", dataset.namespace, dataset.name);
+        let log = self.directory.file(role, "log");
         tracing::warn!(dataset, restarts = count, log = %log.display(), "{}", exits.describe(engine, &self.report.node));
         self.engines.count_restarts(engine, 1);
         // Ignore a failure, such as a full disk. It loses only the count, and must not keep the component from
@@ -340,7 +345,8 @@ impl<'a> Supervisor<'a> {
         let restart = self.restarts.entry(role).or_insert(first);
         restart.cause = cause.or(restart.cause.take());
         if restart.at.elapsed() >= restart.delay {
-            (restart.at, restart.delay) = (Instant::now(), restart.backoff.next_delay());
+            restart.at = Instant::now();
+            restart.delay = restart.backoff.next_delay();
             process::start(&self.directory, component)?;
         }
         Err(io::Error::other("it is starting"))

@@ -43,7 +43,8 @@ impl MountLauncher {
         if self.tokens().is_empty() {
             return Ok(());
         }
-        let (link, next) = (data_dir.join(AGENT_ROOT), data_dir.join(AGENT_ROOT).with_extension("next"));
+        let link = data_dir.join(AGENT_ROOT);
+        let next = data_dir.join(AGENT_ROOT).with_extension("next");
         // Remove a leftover of an agent that was killed before it renamed the link.
         let _ = std::fs::remove_file(&next);
         std::os::unix::fs::symlink(format!("/proc/{}/root", std::process::id()), &next)?;

@@ -79,7 +79,8 @@ pub fn tiers(configured: &[TierConfig], data_dir: &Path) -> Result<Vec<Tier>, Er
 /// The quota of a tier for which none is configured. The tier's own files count as free space, or the quota would
 /// shrink with every restart. Their sizes are added up only until the maximum quota is reached.
 fn default_quota(dir: &Path, free: u64) -> u64 {
-    let (mut usable, mut folders) = (free, vec![dir.to_owned()]);
+    let mut usable = free;
+    let mut folders = vec![dir.to_owned()];
     while usable / DEFAULT_QUOTA_DIVISOR < MAX_DEFAULT_QUOTA
         && let Some(folder) = folders.pop()
     {

@@ -209,15 +209,18 @@ impl Kubernetes {
         if let Some(webhook) = &mut webhook
             && platform.installed
         {
-            let (namespace, name) = (client.default_namespace().to_owned(), MEMBER.to_owned());
+            let namespace = client.default_namespace().to_owned();
+            let name = MEMBER.to_owned();
             webhook.way.get_or_insert(webhook::WebhookEndpoint::Service { namespace, name });
         }
         let leaving = CancellationToken::new();
         if data_dir.join(LEAVING).exists() {
             leaving.cancel();
         }
-        let (cluster, data_dir) = (cluster.to_owned(), data_dir.to_owned());
-        let ((remembered, fluid_statuses, clear), service) = (Default::default(), platform.service);
+        let cluster = cluster.to_owned();
+        let data_dir = data_dir.to_owned();
+        let (remembered, fluid_statuses, clear) = Default::default();
+        let service = platform.service;
         let engine_pods = match &platform.engines {
             Some(config) => Some(Arc::new(EnginePods::start(client.clone(), config.clone()).await)),
             None => None,
@@ -331,7 +334,8 @@ impl Kubernetes {
     async fn run_operator(&self) {
         let agent: Arc<dyn Agent> = Arc::new(self.clone());
         loop {
-            let (client, webhook) = (self.client.clone(), self.webhook.as_ref());
+            let client = self.client.clone();
+            let webhook = self.webhook.as_ref();
             let operated = fluvial_operator::run(client, agent.clone(), DRIVER, webhook, self.service);
             if let Err(error) = Box::pin(operated).await {
                 tracing::error!(
@@ -622,7 +626,8 @@ impl Agent for Kubernetes {
         }
         let mut dataset_states: BTreeMap<NamespacedName, DatasetState> = BTreeMap::new();
         let mounts = self.workers.mounts();
-        let (caches, scans) = (self.ledger.with_prefix("cache/"), self.ledger.with_prefix("scan/"));
+        let caches = self.ledger.with_prefix("cache/");
+        let scans = self.ledger.with_prefix("scan/");
         for Entry { assignment, last_report, .. } in
             caches.into_iter().chain(scans).chain(self.ledger.with_prefix("engine/"))
         {
@@ -665,7 +670,8 @@ impl Agent for Kubernetes {
     }
 
     fn changes(&self) -> BoxStream<'static, ()> {
-        let (changes, report_changes) = (self.ledger.changes(), self.ledger.report_changes());
+        let changes = self.ledger.changes();
+        let report_changes = self.ledger.report_changes();
         let updates =
             futures::stream::select(WatchStream::from_changes(changes), WatchStream::from_changes(report_changes));
         let nodes = WatchStream::from_changes(self.workers.changed()).map(drop);

@@ -118,7 +118,8 @@ impl Sandbox {
 
 /// Starts the job's command in new namespaces. `home` is its home directory on the host.
 pub(super) fn spawn(mut command: Command, home: PathBuf, orders: JobSpec) -> io::Result<(Child, Sandbox)> {
-    let ((stop, stopped), (report, started)) = (mpsc::channel(), mpsc::channel());
+    let (stop, stopped) = mpsc::channel();
+    let (report, started) = mpsc::channel();
     let thread = std::thread::Builder::new().spawn(move || {
         let mut inside = match Namespaces::enter(&home, &orders) {
             Ok(inside) => inside,

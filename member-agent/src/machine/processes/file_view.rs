@@ -46,7 +46,8 @@ pub(super) fn bind(from: &Path, to: &Path, flags: MsFlags) -> io::Result<()> {
 /// Puts an empty, writable file system with this mode on a directory.
 pub(super) fn scratch(directory: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    let (flags, options) = (MsFlags::MS_NOSUID | MsFlags::MS_NODEV, format!("mode={mode:o}"));
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
+    let options = format!("mode={mode:o}");
     mount(Some("tmpfs"), directory, Some("tmpfs"), flags, Some(options.as_str()))
         .map_err(|error| failed("mount at", directory, error))
 }

@@ -13,14 +13,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A warning about the first link that leads out of `part`, which the job sees at `mount_path`.
 pub(super) fn warning(part: &Path, mount_path: &Path) -> Option<String> {
-    let (deadline, mut budget) = (Instant::now() + TIMEOUT, MAX_ENTRIES);
+    let deadline = Instant::now() + TIMEOUT;
+    let mut budget = MAX_ENTRIES;
     let mut directories = VecDeque::from([(PathBuf::from(part), 0)]);
     while let Some((directory, depth)) = directories.pop_front()
         && Instant::now() < deadline
     {
         for entry in fs::read_dir(directory).into_iter().flatten().map_while(Result::ok) {
             budget = budget.checked_sub(1)?;
-            let (path, kind) = (entry.path(), entry.file_type().ok()?);
+            let path = entry.path();
+            let kind = entry.file_type().ok()?;
             if kind.is_dir() {
                 directories.push_back((path, depth + 1));
             } else if kind.is_symlink()

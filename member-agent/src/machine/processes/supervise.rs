@@ -234,7 +234,8 @@ fn result(folder: &Path) -> io::Result<String> {
         }
         opened => opened?,
     };
-    let (metadata, mut text) = (file.metadata()?, Vec::new());
+    let metadata = file.metadata()?;
+    let mut text = Vec::new();
     if metadata.is_file() && metadata.nlink() == 1 {
         file.take(MAX_RESULT_BYTES).read_to_end(&mut text)?;
     }
@@ -396,7 +397,8 @@ mod tests {
     #[test]
     fn only_a_regular_file_counts_as_the_result_of_a_job() {
         let folder = tempfile::tempdir().unwrap();
-        let (key, path) = (folder.path().join("key.pem"), folder.path().join(OWN).join(RESULT));
+        let key = folder.path().join("key.pem");
+        let path = folder.path().join(OWN).join(RESULT);
         fs::create_dir(folder.path().join(OWN)).unwrap();
         fs::write(&key, "secret").unwrap();
         let take = || {

@@ -60,7 +60,8 @@ impl Volumes {
 
     fn begin(&self, dataset: DatasetKey, root: Root, tier: LoadTier) -> watch::Receiver<LoadProgress> {
         let (updates, state) = watch::channel(LoadProgress::default());
-        let (volumes, cancel) = (self.clone(), self.shared.cancel.clone());
+        let volumes = self.clone();
+        let cancel = self.shared.cancel.clone();
         self.shared
             .tasks
             .spawn(async move { cancel.run_until_cancelled(volumes.load(dataset, root, tier, updates)).await });

@@ -88,7 +88,8 @@ impl VolumeReconciler {
                 return Ok(());
             }
             (Backing::Forwarded, Some(Ok(serving))) => {
-                let (targets, staging) = (vec![serving.write_target(!writable)], self.shared.mounts.staging(mount));
+                let targets = vec![serving.write_target(!writable)];
+                let staging = self.shared.mounts.staging(mount);
                 return self.apply(view, MountContent::WriteTargets { targets, staging, for_all: true }).await;
             }
             _ => {}

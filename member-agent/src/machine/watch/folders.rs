@@ -203,7 +203,8 @@ mod tests {
 
     #[tokio::test]
     async fn events_become_paths_of_the_dataset_and_losses_are_told() {
-        let (folders, inbox) = ([folder("ext4").unwrap()], Inbox::default());
+        let folders = [folder("ext4").unwrap()];
+        let inbox = Inbox::default();
         let send = |event| handle(&folders, &inbox, event);
         let removal = |path: &str| Ok(Event::new(EventKind::Remove(RemoveKind::File)).add_path(path.into()));
         ["/data/a/b", "/data/c.tmp", "/database/d"].into_iter().for_each(|path| send(removal(path)).unwrap());

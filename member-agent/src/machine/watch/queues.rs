@@ -30,7 +30,8 @@ fn subscribers() -> MutexGuard<'static, Vec<Weak<Subscriber>>> {
 
 impl Subscriber {
     pub(crate) fn new(queue: Queue, source: Endpoint, inbox: Arc<Inbox>) -> Arc<Self> {
-        let (new, mut all) = (Arc::new(Self { queue, source, inbox }), subscribers());
+        let new = Arc::new(Self { queue, source, inbox });
+        let mut all = subscribers();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&new));
         new

@@ -85,7 +85,8 @@ impl JoiningAgent {
             let who = |node: &Option<String>| {
                 node.as_ref().map_or("the cluster's agent".to_owned(), |n| format!("node \"{n}\""))
             };
-            let (dir, asked) = (data_dir.display().to_string(), who(&newcomer.node));
+            let dir = data_dir.display().to_string();
+            let asked = who(&newcomer.node);
             return Err(Error::OtherNode { dir, known: who(&known.node), asked });
         }
         Ok(newcomer)

@@ -99,7 +99,8 @@ async fn request_join(
         Joins::Reader { claim } => (POD, claim.as_str()),
         Joins::Claims => (POD, ""),
     };
-    let (cluster, trust_domain) = (read(given, "cluster")?, read(given, "trust-domain")?);
+    let cluster = read(given, "cluster")?;
+    let trust_domain = read(given, "trust-domain")?;
     let newcomer = JoiningAgent::new(data_dir, Some(cluster.clone()), Some(node.to_owned()))?;
     let wrong = |why: &str| Error::Answer { why: why.to_owned() };
     let roots = bundle::parse_roots(&read(given, "ca.pem")?).map_err(|_| wrong("its roots cannot be read"))?;

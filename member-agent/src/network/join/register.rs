@@ -56,7 +56,8 @@ pub fn register(
 ) -> BoxFuture<'static, Result<Joined, Error>> {
     async move {
         let deadline = registration.timeout.map(|timeout| Instant::now() + timeout);
-        let (mut backoff, mut reason) = (Backoff::new(PAUSES.0, PAUSES.1), String::new());
+        let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
+        let mut reason = String::new();
         loop {
             let error = match ask(&config, &registration).await {
                 Ok(joined) => return Ok(joined),

@@ -50,7 +50,9 @@ impl CopyClient {
         }
         let mut needs = features::needed(&Work::Migrate(work.clone()));
         needs.push(features::SHARED_COPIES.to_owned());
-        let (sources, target, secrets) = (work.sources.clone(), work.target.clone(), secrets.clone());
+        let sources = work.sources.clone();
+        let target = work.target.clone();
+        let secrets = secrets.clone();
         Some(Arc::new(Self { nodes: nodes.clone(), dialler: dialler.clone(), sources, target, secrets, needs, limit }))
     }
 }
@@ -77,7 +79,8 @@ impl Cluster for CopyClient {
         let orders = tokio_stream::StreamExt::map_while(ReceiverStream::new(orders), |order| wire::encode(&order).ok());
         let request = RequestStream::new(stream::iter([start]).chain(orders));
         let replies = CopyServiceClient::new(channel).take_part(request).await.map_err(&why)?.into_inner();
-        let (nodes, node) = (self.nodes.clone(), node.to_owned());
+        let nodes = self.nodes.clone();
+        let node = node.to_owned();
         let decode = move |reply: Result<v1::CopyMessage, Status>| {
             // Check the session for each reply, because revoking a node ends its session but not the calls that this
             // agent has made to it.

@@ -46,7 +46,8 @@ impl Nodes {
         let mut silent: BTreeSet<String> = self.table().nodes.keys().cloned().collect();
         let (answers, mut received) = mpsc::channel(silent.len().max(1));
         let _ = self.shared.machine_questions.send(answers);
-        let (deadline, mut machines) = (Instant::now() + TIMEOUT, Vec::new());
+        let deadline = Instant::now() + TIMEOUT;
+        let mut machines = Vec::new();
         while !silent.is_empty()
             && let Ok(Some(machine)) = timeout_at(deadline, received.recv()).await
         {

@@ -119,7 +119,8 @@ impl AgentService for Nodes {
     ) -> Result<Response<v1::PutBlocksResponse>, Status> {
         node(&self.shared.cluster, &request)?;
         let mut given = request.into_inner();
-        let (mut blocks, mut bytes) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut bytes = 0;
         while let Some(block) = given.message().await? {
             if blocks.len() == blocks::BLOCKS_PER_CALL || bytes >= blocks::BYTES_PER_CALL {
                 return Err(Status::invalid_argument("too many blocks in one call"));

@@ -129,7 +129,8 @@ impl Source for NodesBackend {
         // Nodes serve only whole parts.
         let first = offset / PART_BYTES * PART_BYTES;
         let last = end.next_multiple_of(PART_BYTES).min(file.size);
-        let (mut at, mut data) = (first, BytesMut::new());
+        let mut at = first;
+        let mut data = BytesMut::new();
         while at < last {
             let range = SharedRange {
                 uid: self.uid.clone(),
@@ -144,7 +145,8 @@ impl Source for NodesBackend {
             at += range.length;
         }
         let within = |at: u64| usize::try_from(at.saturating_sub(first)).unwrap_or(usize::MAX).min(data.len());
-        let (from, to) = (within(offset), within(end));
+        let from = within(offset);
+        let to = within(end);
         Ok(data.freeze().slice(from..to.max(from)))
     }
 }

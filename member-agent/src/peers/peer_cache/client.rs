@@ -54,7 +54,8 @@ struct PeerConnections {
 impl Sharing {
     /// Creates a client that reads each dataset from its workers.
     pub fn new(cluster: &str, own: &str, dialler: Dialler, workers: Arc<Workers>) -> Self {
-        let (cluster, own) = (cluster.to_owned(), own.to_owned());
+        let cluster = cluster.to_owned();
+        let own = own.to_owned();
         Self { cluster, own, dialler, workers, known: Mutex::default() }
     }
 

@@ -266,7 +266,8 @@ impl RelayBackend {
         self.connections.charge(with_framing(request.length)).await;
         let mut client = self.connections.client();
         let mut answers = self.call(OP, path, client.read(request)).await?;
-        let (mut found, mut data) = (None, BytesMut::new());
+        let mut found = None;
+        let mut data = BytesMut::new();
         while let Some(chunk) = self.next(OP, path, &mut answers, ANSWER).await? {
             if let Some(entry) = chunk.found {
                 let entry = from_wire(entry).ok_or_else(|| self.invalid_entry(OP, path))?;

@@ -56,12 +56,14 @@ impl Batches {
 
 /// Gathers reads into batches. `empty` is the request for a batch without ranges.
 async fn dispatch(connections: Arc<Connections>, empty: v1::RelayBatchRequest, mut reads: mpsc::Receiver<Read>) {
-    let (mut calls, mut left_over) = (JoinSet::new(), None);
+    let mut calls = JoinSet::new();
+    let mut left_over = None;
     while let Some(first) = if left_over.is_some() { left_over.take() } else { reads.recv().await } {
         let Some(slot) = connections.slot().await else { return };
         while calls.try_join_next().is_some() {}
         let deadline = Instant::now() + Duration::from_millis(calls.len() as u64).min(MAX_GATHERING);
-        let (mut bytes, mut batch) = (first.0.length, vec![first]);
+        let mut bytes = first.0.length;
+        let mut batch = vec![first];
         while bytes < CHUNK
             && batch.len() < BATCH_RANGES
             && let Ok(Some(read)) = timeout_at(deadline, reads.recv()).await
@@ -101,7 +103,9 @@ async fn receive(
     let asked: Vec<u64> = request.ranges.iter().map(|range| range.length).collect();
     let most = asked.iter().sum::<u64>() as usize;
     let mut response = connections.wait(SILENCE, client.read_batch(request)).await?.into_inner();
-    let (mut results, mut contents, mut arrived) = (None, Vec::with_capacity(most), 0);
+    let mut results = None;
+    let mut contents = Vec::with_capacity(most);
+    let mut arrived = 0;
     while let Some(mut frame) = connections.wait(SILENCE, response.message()).await? {
         arrived += size_on_wire(&frame);
         results.get_or_insert(std::mem::take(&mut frame.results));

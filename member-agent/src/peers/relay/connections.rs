@@ -262,7 +262,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn limit_counts_the_bytes_that_arrive() {
         for (arrived, seconds) in [(CHUNK / 4, 25), (CHUNK, 100), (2 * CHUNK, 200)] {
-            let (connections, start) = (unconnected(), Instant::now());
+            let connections = unconnected();
+            let start = Instant::now();
             connections.limit(Arc::new(|| Some(CHUNK)));
             for _ in 0..100 {
                 connections.charge(CHUNK).await;

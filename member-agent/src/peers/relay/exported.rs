@@ -93,7 +93,8 @@ impl ExportedBackend {
     /// # Errors
     /// If an option has an invalid value.
     pub fn selecting(self, source: &Location) -> Result<Self, TransferError> {
-        let (selection, skip_unsupported) = (Some(*source.selection.clone()), source.flag("skip_unsupported")?);
+        let selection = Some(*source.selection.clone());
+        let skip_unsupported = source.flag("skip_unsupported")?;
         Ok(Self { request: Some(ExportRequest { path: self.path.clone(), selection, skip_unsupported }), ..self })
     }
 

@@ -216,7 +216,8 @@ struct Reading {
 
 impl Reading {
     async fn next(mut self) -> Result<Option<(v1::RelayChunk, Self)>, Status> {
-        let (found, attributes) = (self.found.take(), self.attributes.take());
+        let found = self.found.take();
+        let attributes = self.attributes.take();
         if self.left == 0 {
             return Ok(found.map(|found| (v1::RelayChunk { data: Bytes::new(), found: Some(found), attributes }, self)));
         }
@@ -243,7 +244,8 @@ impl Reading {
             return Err(changed(&self.path));
         }
         hasher.update(&data);
-        (self.at, self.left) = (self.at + wanted, self.left - wanted);
+        self.at += wanted;
+        self.left -= wanted;
         if self.left > 0 {
             return Ok((v1::RelayDigest::default(), Some((self, hasher))));
         }
@@ -314,14 +316,16 @@ impl RelayService for Relays {
         {
             let (entry, attributes, data) =
                 source.reading(source.backend.read_listed(&path, &tag, asked.length)).await?;
-            let (found, attributes) = (Some(to_wire(Found { path, entry, tag })), Some(attributes_to_wire(attributes)));
+            let found = Some(to_wire(Found { path, entry, tag }));
+            let attributes = Some(attributes_to_wire(attributes));
             return Ok(Response::new(Box::pin(futures::stream::iter([Ok(v1::RelayChunk {
                 data,
                 found,
                 attributes,
             })]))));
         }
-        let (mut found, mut attributes) = (None, None);
+        let mut found = None;
+        let mut attributes = None;
         if asked.stat_first {
             let seen = source.during(source.backend.describe(&path)).await?;
             if asked.listed {
@@ -333,7 +337,8 @@ impl RelayService for Relays {
             tag = Some(seen.tag.clone());
             found = Some(to_wire(seen));
         }
-        let (at, left) = (asked.offset, asked.length);
+        let at = asked.offset;
+        let left = asked.length;
         let reading = Reading { source, path, tag, found, attributes, at, left };
         Ok(Response::new(Box::pin(futures::stream::try_unfold(reading, Reading::next))))
     }
@@ -404,7 +409,8 @@ impl RelayService for Relays {
     async fn digest(&self, request: Request<v1::RelayDigestRequest>) -> Result<Response<Self::DigestStream>, Status> {
         let asked = request.get_ref();
         let source = self.source(&request, &asked.operation, asked.source)?;
-        let (path, tag) = (path_from_wire(&asked.path)?, Some(Tag(asked.tag.clone())));
+        let path = path_from_wire(&asked.path)?;
+        let tag = Some(Tag(asked.tag.clone()));
         let reading = Reading { source, path, tag, found: None, attributes: None, at: 0, left: asked.size };
         let progress = futures::stream::try_unfold(Some((reading, Box::default())), |state| async move {
             let Some((reading, hasher)) = state else { return Ok(None) };

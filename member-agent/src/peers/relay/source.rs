@@ -50,7 +50,8 @@ impl Buffers {
     }
 
     async fn reserve(&self, bytes: u64) -> Result<Vec<OwnedSemaphorePermit>, Status> {
-        let (chunks, mut permits) = (bytes.div_ceil(CHUNK).min(self.chunks as u64) as u32, Vec::new());
+        let chunks = bytes.div_ceil(CHUNK).min(self.chunks as u64) as u32;
+        let mut permits = Vec::new();
         for limit in &self.limits {
             permits.push(limit.clone().acquire_many_owned(chunks).await.map_err(|_| shutting_down())?);
         }
@@ -96,7 +97,8 @@ impl Source {
         &self,
         v1::RelayBatchRequest { ranges, accepts_stride, .. }: v1::RelayBatchRequest,
     ) -> Result<ResponseStream<v1::RelayFrame>, Status> {
-        let (count, bytes) = (ranges.len(), ranges.iter().map(|range| range.length).fold(0, u64::saturating_add));
+        let count = ranges.len();
+        let bytes = ranges.iter().map(|range| range.length).fold(0, u64::saturating_add);
         if count > BATCH_RANGES || bytes > CHUNK {
             return Err(Status::invalid_argument(format!(
                 "a batch has {count} ranges of {bytes} bytes; it may have {BATCH_RANGES} of {CHUNK}"
@@ -121,7 +123,8 @@ impl Source {
     }
 
     async fn read_range(&self, range: v1::RelayRange) -> Result<(v1::RelayResult, Bytes), Status> {
-        let (path, mut result) = (path_from_wire(&range.path)?, v1::RelayResult::default());
+        let path = path_from_wire(&range.path)?;
+        let mut result = v1::RelayResult::default();
         let data = if range.listed {
             let (entry, attributes, data) =
                 self.during(self.backend.read_listed(&path, &Tag(range.tag), range.length)).await?;

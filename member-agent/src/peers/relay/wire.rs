@@ -56,7 +56,8 @@ pub(super) fn chunks_from_wire(cuts: v1::RelayCuts) -> Option<Chunks> {
 }
 
 pub(super) fn failure_to_wire(status: &Status) -> v1::RelayFailure {
-    let (message, details) = (status.message().to_owned(), status.details().to_vec().into());
+    let message = status.message().to_owned();
+    let details = status.details().to_vec().into();
     v1::RelayFailure { code: status.code().into(), message, details }
 }
 

@@ -28,7 +28,8 @@ const MAX_PAUSE: Duration = Duration::from_hours(1);
 const MAX_FUTILE_ROUNDS: u32 = 3;
 
 fn waiting(Restores { pending, pending_bytes, queued, .. }: Restores, pause: Duration) -> Problem {
-    let (objects, size) = (if pending == 1 { "object" } else { "objects" }, human_bytes(pending_bytes));
+    let objects = if pending == 1 { "object" } else { "objects" };
+    let size = human_bytes(pending_bytes);
     let mut message = format!("waiting until the source has restored {pending} archived {objects} ({size})");
     message.extend((queued > 0).then(|| format!(", with {queued} more in later batches")));
     message += &format!("; that takes minutes to days, and it is asked again after {} s", pause.as_secs());
@@ -65,7 +66,9 @@ impl CopyTasks {
         secrets: &Secrets,
         cancel: &CancellationToken,
     ) -> Result<Report, WorkError> {
-        let (mut earlier, mut futile, restored) = (None, 0, Restored::default());
+        let mut earlier = None;
+        let mut futile = 0;
+        let restored = Restored::default();
         loop {
             let mut report = Box::pin(self.migrate(id, generation, work, secrets, &restored, cancel)).await?;
             let (Report::Migrate(MigrateReport { result: Some(result), progress, .. }), Some(pass)) =
@@ -94,7 +97,8 @@ impl CopyTasks {
             if restores.pending > 0 {
                 pause = (jiff::Timestamp::now().duration_since(pass.assigned).unsigned_abs() / 4)
                     .clamp(MIN_PAUSE, MAX_PAUSE);
-                (progress.bytes_per_second, progress.bottleneck) = (0.0, None);
+                progress.bytes_per_second = 0.0;
+                progress.bottleneck = None;
                 let waits =
                     MigrateReport::unfinished(MigratePhase::Copying, progress.clone(), Some(waiting(restores, pause)));
                 self.core
@@ -110,7 +114,8 @@ impl CopyTasks {
         work: &MigrateWork,
         secrets: &Secrets,
     ) -> Result<Vec<(String, BucketSettings)>, WorkError> {
-        let ((_, mounts), mut found) = (self.sources(work, secrets)?, Vec::new());
+        let (_, mounts) = self.sources(work, secrets)?;
+        let mut found = Vec::new();
         for (source, mount) in work.sources.iter().zip(&mounts) {
             if let Some(bucket) = mount.backend.as_bucket() {
                 found.push((source.uri.to_string(), bucket.settings().await));

@@ -59,7 +59,8 @@ impl BackupTasks {
             expects_files: work.expects_files,
             memory: Some(self.copies.memory.bytes_per_copy()),
         };
-        let (meter, started) = (Arc::new(Meter::default()), Instant::now());
+        let meter = Arc::new(Meter::default());
+        let started = Instant::now();
         let saving = async {
             let _permit = self.copies.copy_permits.take(&work.dataset.namespace).await;
             save(job, &self.core.blocks, meter.clone(), cancel.clone()).await.map_err(WorkError::from)
@@ -77,7 +78,8 @@ impl BackupTasks {
             }
         };
         blocks::push_report(&self.core.link, &self.core.blocks, &saved.files).await?;
-        let (store, root) = (self.core.blocks.clone(), saved.root);
+        let store = self.core.blocks.clone();
+        let root = saved.root;
         let listed_as = fluvial_runtime::spawn_blocking(move || without_digests(root, &store)).await.ok().flatten();
         let mut written = WrittenSnapshot {
             listed_as: listed_as.map(|root| root.to_string()),
@@ -89,8 +91,10 @@ impl BackupTasks {
         self.check_and_prune(work, repository, &mut written, cancel).await?;
         let totals = report::totals(saved.totals);
         let mut progress = progress(&meter, started);
-        (progress.files_done, progress.bytes_done) = (totals.files, totals.bytes);
-        (progress.files_total, progress.bytes_total) = (totals.files, totals.bytes);
+        progress.files_done = totals.files;
+        progress.bytes_done = totals.bytes;
+        progress.files_total = totals.files;
+        progress.bytes_total = totals.bytes;
         Ok(Report::Backup(BackupReport::finished(progress, written)))
     }
 
@@ -193,7 +197,9 @@ impl BackupTasks {
                 .gate(location.location.clone(), work.preconditions.as_deref(), secrets)
                 .open(Intent::Create)
                 .await?;
-            let (location, handle, cancel) = (location.clone(), Handle::current(), cancel.clone());
+            let location = location.clone();
+            let handle = Handle::current();
+            let cancel = cancel.clone();
             blocking(move || Repository::create(&location, &handle, cancel)).await?;
         }
         let done = with_repository(location, cancel, move |open| {

@@ -208,7 +208,8 @@ impl CacheTasks {
     ) -> Result<Report, WorkError> {
         let uid = &work.dataset.uid;
         let followed = self.followed.clone();
-        let (mut given_up, mut pause) = (None, Duration::ZERO);
+        let mut given_up = None;
+        let mut pause = Duration::ZERO;
         loop {
             let all = u32::try_from(Arc::strong_count(&followed)).unwrap_or(u32::MAX);
             tokio::time::sleep(FOLLOW_INTERVAL.max(FOLLOW_ONE * all).max(pause)).await;

@@ -73,7 +73,8 @@ impl CacheTasks {
         let sources = if refusal.is_some() { Vec::new() } else { self.backends(work, first, secrets)? };
         let fallbacks = if refusal.is_some() { Vec::new() } else { self.fallbacks(work, first, secrets) };
         let main = CacheRequest { fallbacks, ..self.cache_request(work, first, sources)? };
-        let (mut others, mut problems) = (Vec::new(), HashMap::new());
+        let mut others = Vec::new();
+        let mut problems = HashMap::new();
         for version in rest {
             // A pinned version that equals the main one shares its backends. The engine tells places apart by their
             // backends, and would otherwise treat a place as a fallback for itself.
@@ -212,7 +213,8 @@ impl CacheTasks {
                 loaded => lack_of_space(loaded?),
             };
             let mut all = self.version_problems();
-            let (problems, root) = (all.entry(request.dataset.uid.clone()).or_default(), request.root.to_string());
+            let problems = all.entry(request.dataset.uid.clone()).or_default();
+            let root = request.root.to_string();
             problems.remove(&root);
             if let Some(problem) = problem {
                 if problem.retrying || may_pass(&problem) {

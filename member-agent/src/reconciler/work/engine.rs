@@ -71,8 +71,10 @@ impl EngineTasks {
             }
         };
         let report = async {
-            let (mut last, mut last_seen) = (None, HashMap::new());
-            let (mut topology, mut history) = (self.last_topology(id, work), PodHistory::default());
+            let mut last = None;
+            let mut last_seen = HashMap::new();
+            let mut topology = self.last_topology(id, work);
+            let mut history = PodHistory::default();
             let values: Vec<&str> = secrets.0.values().map(String::as_str).collect();
             if self.core.env.caches {
                 // Wait for this node's first state, so that the first report includes it. This cannot fail, because the
@@ -153,7 +155,8 @@ impl EngineTasks {
         let may_return = |name: &str| last_seen.get(name).is_some_and(|at| at.elapsed() < WORKER_GRACE);
         topology.workers = topology.next_workers(&eligible, may_return, work.replicas() as usize);
         if let Some(NodeReport { host, port, .. }) = topology.workers.first().and_then(|master| find(master)) {
-            (topology.master_host, topology.master_port) = (host.clone(), *port);
+            topology.master_host = host.clone();
+            topology.master_port = *port;
         }
         if topology.workers.is_empty() {
             let problem = match self.engine_pods() {
@@ -170,7 +173,8 @@ impl EngineTasks {
 
     /// The report of an engine that cannot run. It keeps the topology, so that the workers stay the same.
     pub(super) fn engine_failed(&self, id: &str, work: &EngineWork, problem: Problem) -> Report {
-        let (engine, topology) = (work.engine.clone(), self.last_topology(id, work));
+        let engine = work.engine.clone();
+        let topology = self.last_topology(id, work);
         Report::Engine(EngineReport { engine, topology, nodes: Vec::new(), problem: Some(problem.message) })
     }
 

@@ -50,12 +50,14 @@ impl CacheTasks {
         let progress = watch::Sender::default();
         // The load does not start before it is polled, which the `select!` below does only on a worker that is filling.
         let mut load = Box::pin(self.load_engine(uid, external, paths, &progress));
-        let (mut state, mut last) = (self.core.env.engines.watch(uid), None);
+        let mut state = self.core.env.engines.watch(uid);
+        let mut last = None;
         loop {
             let usage = state.borrow_and_update().usage.clone();
             let medium = if has_objects { "MEM" } else { "SSD" }.to_owned();
             let nodes = usage.iter().map(|usage| {
-                let (cached_bytes, capacity_bytes) = (usage.cached_bytes, usage.capacity_bytes);
+                let cached_bytes = usage.cached_bytes;
+                let capacity_bytes = usage.capacity_bytes;
                 let media = vec![MediumUsage { medium: medium.clone(), cached_bytes, capacity_bytes }];
                 fluvial_model::kinds::NodeUsage { media, ..node.clone() }
             });
@@ -167,7 +169,8 @@ mod tests {
 
     /// Loads 100 bytes into an engine that has these amounts after each pass. Returns the passes and the result.
     async fn load(cached_after: &[u64]) -> (usize, Option<u64>) {
-        let ((engine, mut state), passes) = (watch::channel(State::default()), Cell::new(0));
+        let (engine, mut state) = watch::channel(State::default());
+        let passes = Cell::new(0);
         let read = |pass: usize| {
             passes.set(passes.get() + 1);
             let usage = Usage { cached_bytes: cached_after[pass], ..Usage::default() };

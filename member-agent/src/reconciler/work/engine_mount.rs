@@ -20,7 +20,8 @@ impl MountTasks {
     /// Maintains the mount and reports status changes until cancelled.
     pub(super) async fn mount_engine(&self, id: &str, generation: u64, work: &MountWork) -> Result<Report, WorkError> {
         super::mount::check_privileges(work)?;
-        let (engines, uid) = (&self.core.env.engines, &work.dataset.uid);
+        let engines = &self.core.env.engines;
+        let uid = &work.dataset.uid;
         let directory = self.mount_point(work).await?;
         // A job runs as an unprivileged user, so its mount is opened to all users. Nobody but the job can reach that
         // mount.
@@ -29,7 +30,9 @@ impl MountTasks {
         let source = mounts::source(&work.dataset, &work.mount);
         let read_only = !work.read_only_paths.is_empty();
         let mut attachment = engines.attach(uid);
-        let (mut current, mut mount, mut last) = (None, None, None);
+        let mut current = None;
+        let mut mount = None;
+        let mut last = None;
         loop {
             let serving = attachment.state.borrow_and_update().serving.clone();
             if let Some(serving) = serving.as_ref().ok().filter(|serving| current.as_ref() != Some(*serving)) {
@@ -39,7 +42,8 @@ impl MountTasks {
                     placeholder::take_over(&directory, &source).map_err(failed)?;
                     engines.bind_socket(uid, &directory).map_err(failed)?;
                 } else {
-                    let (targets, staging) = (vec![serving.write_target(read_only)], self.mounts.staging(&work.mount));
+                    let targets = vec![serving.write_target(read_only)];
+                    let staging = self.mounts.staging(&work.mount);
                     mount = Some(self.mounts.set_desired(&DesiredMount {
                         volume: None,
                         id: work.mount.clone(),

@@ -54,7 +54,8 @@ pub(super) async fn silence(sources: &[OpenMount]) -> TransferError {
 
 /// Returns once a pass has stopped making progress and a probe of its sources fails.
 async fn outage(sources: &[OpenMount], progress: watch::Receiver<Progress>) -> TransferError {
-    let (mut pause, mut last) = (FIRST_PAUSE, (0, 0));
+    let mut pause = FIRST_PAUSE;
+    let mut last = (0, 0);
     loop {
         tokio::time::sleep(pause).await;
         let (done, is_reading) = {
@@ -115,7 +116,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_scan_gives_up_on_a_silent_source_within_a_minute() {
-        let (silent, started) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), Instant::now());
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let started = Instant::now();
         assert!(silence(&bucket_on(&silent)).await.is_transient());
         assert_eq!(started.elapsed().as_secs(), 45);
     }
@@ -125,7 +127,8 @@ mod tests {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let sources = bucket_on(&silent);
         let (_sender, progress) = watch::channel(Progress { phase: Phase::Copying, ..Progress::default() });
-        let (stop, started) = (CancellationToken::new(), Instant::now());
+        let stop = CancellationToken::new();
+        let started = Instant::now();
 
         let ended = unless_unreadable::<()>(std::future::pending(), &sources, progress, &stop).await;
 

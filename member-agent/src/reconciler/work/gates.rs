@@ -89,7 +89,8 @@ impl CopyTasks {
 
     async fn describe_copy(&self, gate: &Gate, work: &DescribeWork) -> Result<Comparison, WorkError> {
         let parse = |roots: &[String]| roots.iter().map(|root| root.parse()).collect::<Result<Vec<Root>, _>>();
-        let (roots, written_roots) = (parse(&work.roots)?, parse(&work.written_roots)?);
+        let roots = parse(&work.roots)?;
+        let written_roots = parse(&work.written_roots)?;
         let update = Update { text: work.text.clone(), series: work.series, number: work.number, roots, written_roots };
         let fetch = |hash| {
             async move {

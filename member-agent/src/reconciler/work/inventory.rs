@@ -60,14 +60,17 @@ fn lock(inventories: &Mutex<HashMap<String, Inventory>>) -> std::sync::MutexGuar
 impl Requests {
     /// Answers the hub's request for the next page of an inventory. The request for page 0 starts the inventory.
     pub(crate) async fn inventory_page(self: &Arc<Self>, request: TakeInventory) -> Result<InventoryPage, Problem> {
-        let (id, number) = (request.id.clone(), request.page);
+        let id = request.id.clone();
+        let number = request.page;
         let known = lock(&self.inventories).remove(&id).filter(|inventory| inventory.next_page == number);
         let mut found = match known {
             Some(inventory) => inventory.found,
             None if number == 0 => self.begin_inventory(request).await?,
             None => return Err(problem(Reason::Expired, "the inventory was interrupted: run the command again")),
         };
-        let (mut page, mut bytes, end) = (InventoryPage::default(), 0, Instant::now() + PAGE_TIME);
+        let mut page = InventoryPage::default();
+        let mut bytes = 0;
+        let end = Instant::now() + PAGE_TIME;
         while page.copies.len() < PAGE_COPIES && bytes < PAGE_BYTES {
             let Ok(next) = tokio::time::timeout_at(end, found.recv()).await else { break };
             let Some(copy) = next.transpose()? else { return Ok(InventoryPage { is_last: true, ..page }) };
@@ -101,7 +104,8 @@ impl Requests {
         let mut secrets = Secrets(secrets.into_iter().collect());
         Box::pin(self.admit_target(DatasetKey::default(), &endpoint, &mut secrets)).await.map_err(into_problem)?;
         let storage = locate::location(&endpoint, &secrets, &self.core.env.transfer).map_err(into_problem)?;
-        let (requests, (sender, found)) = (self.clone(), mpsc::channel(CONCURRENCY));
+        let requests = self.clone();
+        let (sender, found) = mpsc::channel(CONCURRENCY);
         fluvial_runtime::spawn(async move {
             let inventory = async {
                 let candidates = inventory::candidates(&storage).await.map_err(into_problem)?;
@@ -176,7 +180,8 @@ impl Requests {
         }
         let names = described.roots();
         let roots: Vec<Root> = names.iter().filter_map(|root| root.parse().ok()).collect();
-        let (to_check, in_store) = (roots.clone(), store.clone());
+        let to_check = roots.clone();
+        let in_store = store.clone();
         let checked = fluvial_runtime::spawn_blocking(move || inventory::check_manifests(&to_check, &in_store)).await;
         let totals = checked.map_err(|_| "the agent is shutting down")?.map_err(invalid)?;
         names

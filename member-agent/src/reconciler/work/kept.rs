@@ -32,7 +32,8 @@ impl CopyTasks {
     /// relay.
     pub(super) async fn import_kept(&self, work: &MigrateWork, secrets: &Secrets) -> Result<Report, WorkError> {
         let target = locate::location(&work.target, secrets, &self.core.env.transfer)?;
-        let (keep, base) = (self.kept_by(work, &target, false).await?, self.core.pulled(work.root.as_deref()).await?);
+        let keep = self.kept_by(work, &target, false).await?;
+        let base = self.core.pulled(work.root.as_deref()).await?;
         let _permit = self.copy_permits.take(&work.dataset.namespace).await;
         let (sources, _) = self.limited(work, self.sources(work, secrets)?.1).await;
         let (Some(Keep { area, roots }), Some(base), [source]) = (keep, base, &sources[..]) else {
@@ -58,7 +59,8 @@ impl CopyTasks {
     /// Finds the candidate versions whose files are all in the copy's current version. It reads only manifests.
     async fn find_covered(&self, work: &KeepWork) -> Result<Report, WorkError> {
         let _permit = self.core.scan_permits.take(&work.dataset.namespace).await;
-        let (base, mut covered) = (work.root.parse()?, Vec::new());
+        let base = work.root.parse()?;
+        let mut covered = Vec::new();
         blocks::pull(&self.core.link, &self.core.blocks, base).await?;
         for root in self.core.pulled_all(&work.candidates, false).await? {
             let store = self.core.blocks.clone();
@@ -76,11 +78,10 @@ impl CopyTasks {
         if !work.candidates.is_empty() {
             return self.find_covered(work).await;
         }
-        let (area, roots) = (
-            locate::location(&work.area, secrets, &self.core.env.transfer)?,
-            self.core.pulled_all(&work.roots, false).await?,
-        );
-        let (root, mut imports) = (work.root.parse()?, Vec::new());
+        let area = locate::location(&work.area, secrets, &self.core.env.transfer)?;
+        let roots = self.core.pulled_all(&work.roots, false).await?;
+        let root = work.root.parse()?;
+        let mut imports = Vec::new();
         for endpoint in &work.imports {
             imports.extend(
                 self.core.open_kept(&work.dataset, &locate::mount(endpoint, secrets, &self.core.env.transfer)?)?,

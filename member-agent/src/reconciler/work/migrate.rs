@@ -297,7 +297,8 @@ impl CopyTasks {
             job.source_root = Some(rest.map_err(|_| WorkError::Cancelled)??);
         }
         if let Some(follows) = work.pass.as_ref().and_then(|pass| pass.follows.as_ref()) {
-            (job.keeps_listings, job.changed_prefixes) = (true, follows.prefixes.clone());
+            job.keeps_listings = true;
+            job.changed_prefixes = follows.prefixes.clone();
         }
         let is_partial = !job.changed_prefixes.is_empty();
         for (path, filter) in work.location().map_or(&[][..], |location| &location.filters) {
@@ -349,8 +350,8 @@ impl CopyTasks {
                 (Reason::Incomplete, "some files could not be copied".to_owned())
             };
             report.problem = Some(Problem { reason, message, retrying: false });
-            (report.phase, report.kept) =
-                (MigratePhase::Failed, copied.restores.pending == 0 && self.keep_output(work));
+            report.phase = MigratePhase::Failed;
+            report.kept = copied.restores.pending == 0 && self.keep_output(work);
         }
         report
     }
@@ -433,7 +434,8 @@ impl CopyTasks {
                 _ = tick.tick() => {
                     let report = {
                         let now = changes.borrow_and_update();
-                        let (phase, progress) = (report::phase(now.phase), report::progress(&now));
+                        let phase = report::phase(now.phase);
+                        let progress = report::progress(&now);
                         let skipped = Problem { reason: Reason::Skipping, message: now.skipped.clone(), retrying: true };
                         let unreachable = |message| Problem { reason: Reason::Unreachable, message, retrying: true };
                         let problem = now.outage.clone().map_or(skipped, unreachable);
@@ -505,7 +507,8 @@ impl CopyTasks {
         }
         let target = locate::location(&work.target, &secrets, &self.core.env.transfer)
             .map_err(|error| WorkError::new(Reason::Invalid, &error, false))?;
-        let (job, journal) = (&job_id(work), &self.journal);
+        let job = &job_id(work);
+        let journal = &self.journal;
         let cleaned = match work.task() {
             _ if discards => {
                 let discarded = async {
@@ -535,7 +538,8 @@ impl CopyTasks {
         let removal = async {
             let permit = gate.open(Intent::Remove).await?;
             if work.mirror_root.is_some() {
-                let (journal, blocks) = (self.journal.clone(), self.core.blocks.clone());
+                let journal = self.journal.clone();
+                let blocks = self.core.blocks.clone();
                 let context = CopyContext::new(journal, blocks, watch::Sender::default(), cancel.clone());
                 remove_mirror(&mirror_job(&work.dataset, &work.target), &permit, previous, context).await?;
             } else {

@@ -33,7 +33,8 @@ async fn refusal(work: &MountWork) -> Result<Option<Problem>, WorkError> {
     if work.folder_access.is_unrestricted() {
         return Ok(None);
     }
-    let (access, directory) = (work.folder_access.clone(), PathBuf::from(&work.directory));
+    let access = work.folder_access.clone();
+    let directory = PathBuf::from(&work.directory);
     let check = move || folders::check_users_mount_point(&access, &directory).err();
     fluvial_runtime::spawn_blocking(check).await.map_err(|_| WorkError::Cancelled)
 }
@@ -98,7 +99,8 @@ impl MountTasks {
         } else {
             let mut targets = locate::write_targets(&work.write_targets, &work.read_only_paths, secrets)?;
             for target in &mut targets {
-                (target.hold, target.owner) = (work.hold.clone(), work.owner);
+                target.hold = work.hold.clone();
+                target.owner = work.owner;
             }
             // The job's unprivileged user must be able to use the mount. A folder's own permissions decide that, but a
             // bucket has none, so its mount is opened to all users.

@@ -29,7 +29,8 @@ const NAMED: usize = 20;
 pub(super) fn spellings(work: &MigrateWork) -> Option<OldPlace> {
     let moved = work.sources.iter().filter(|source| !source.path.is_empty() || source.uri != work.target.uri);
     OldPlace::new(moved.filter_map(|source| {
-        let (uri, path) = (&source.uri, source.uri.path().trim_end_matches('/'));
+        let uri = &source.uri;
+        let path = source.uri.path().trim_end_matches('/');
         if uri.is_object_store() {
             Some(Place::Bucket { name: uri.authority().split('@').next()?, path })
         } else {
@@ -55,13 +56,16 @@ pub(super) async fn search(
         .flat_map(|(directory, rows)| rows.iter().rev().enumerate().map(move |(turn, row)| (turn, directory, row)))
         .collect();
     turns.sort_by_key(|(turn, ..)| *turn);
-    let (mut files, mut bytes, mut unsearched) = (0, 0, Vec::new());
+    let mut files = 0;
+    let mut bytes = 0;
+    let mut unsearched = Vec::new();
     for batch in turns.chunks(CONCURRENT_READS) {
         let mut reads = Vec::new();
         for &(_, directory, row) in batch.iter().filter(|(_, directory, _)| !named.contains_key(directory)) {
             let size = row.entry.totals().bytes;
             if files < MAX_FILES && size <= MAX_FILE_BYTES && bytes + size <= MAX_BYTES {
-                (files, bytes) = (files + 1, bytes + size);
+                files += 1;
+                bytes += size;
                 reads.push(
                     async move { Ok::<_, TransferError>((directory, row, search_file(old, mounts, row).await?)) },
                 );

@@ -21,7 +21,8 @@ impl JobTasks {
     /// Runs a job and reports its status until it finishes.
     pub(super) async fn process(&self, id: &str, generation: u64, work: &ProcessWork) -> Result<Report, WorkError> {
         let pause = if self.core.env.kubernetes.is_some() { API_POLL_INTERVAL } else { POLL_INTERVAL };
-        let (mut reported, since) = (self.last_process(id), Instant::now());
+        let mut reported = self.last_process(id);
+        let since = Instant::now();
         loop {
             let has_started = work.has_started
                 || reported.as_ref().is_some_and(|last: &ProcessReport| last.phase == ProcessPhase::Running);
@@ -61,7 +62,8 @@ impl JobTasks {
         if let Some(kubernetes) = &self.core.env.kubernetes {
             return kubernetes.reconcile_process(work, has_started).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.processes.clone(), work.clone());
+        let processes = self.processes.clone();
+        let work = work.clone();
         let reconciled = fluvial_runtime::spawn_blocking(move || processes.reconcile(&work, elapsed))
             .await
             .map_err(|_| WorkError::Cancelled)?;
@@ -73,7 +75,8 @@ impl JobTasks {
         if let Some(kubernetes) = &self.core.env.kubernetes {
             return kubernetes.pause_process(work).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.processes.clone(), work.clone());
+        let processes = self.processes.clone();
+        let work = work.clone();
         let paused =
             fluvial_runtime::spawn_blocking(move || processes.pause(&work)).await.map_err(|_| WorkError::Cancelled)?;
         paused.map_err(|error| WorkError::new(Reason::Internal, &error, true))
@@ -84,7 +87,8 @@ impl JobTasks {
         if let Some(kubernetes) = &self.core.env.kubernetes {
             return kubernetes.remove_process(work).await.map_err(WorkError::Problem);
         }
-        let (processes, work) = (self.processes.clone(), work.clone());
+        let processes = self.processes.clone();
+        let work = work.clone();
         let removed =
             fluvial_runtime::spawn_blocking(move || processes.remove(&work)).await.map_err(|_| WorkError::Cancelled)?;
         removed.map_err(|error| WorkError::new(Reason::Internal, &error, true))

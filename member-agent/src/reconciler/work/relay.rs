@@ -70,7 +70,8 @@ impl CopyTasks {
                 let message = fluvial_model::causes::chain(&error);
                 WorkError::Problem(Problem { reason: Reason::Unreachable, message, retrying: true })
             })?;
-        let (mut mounts, mut open) = (Vec::new(), Vec::new());
+        let mut mounts = Vec::new();
+        let mut open = Vec::new();
         for (number, endpoint) in (0..).zip(&work.sources) {
             let uri = endpoint.uri.to_string();
             let path =

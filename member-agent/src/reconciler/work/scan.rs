@@ -54,7 +54,8 @@ impl ScanTasks {
                 error = Box::pin(failover::silence(&mounts)) => return Err(error.into()),
             }
         };
-        let (generation, request) = (work.generation, work.request.clone());
+        let generation = work.generation;
+        let request = work.request.clone();
         let top_mode = top_mode?.filter(|mode| *mode != fluvial_model::manifest::DIRECTORY_MODE);
         let found = match found {
             Scanned::Complete(found) => found,

@@ -38,7 +38,8 @@ impl Core {
     pub(super) fn open_kept(&self, dataset: &DatasetKey, home: &SourceMount) -> Result<Option<KeptVersion>, WorkError> {
         let Some((root, uri)) = home.location.selection.version.clone() else { return Ok(None) };
         let area = SourceMount { path: home.path.clone(), location: Location { uri, ..home.location.clone() } };
-        let (copy, area) = (self.open_files(dataset, home)?.backend, self.open_files(dataset, &area)?.backend);
+        let copy = self.open_files(dataset, home)?.backend;
+        let area = self.open_files(dataset, &area)?.backend;
         let fetcher = blocks::Fetcher(self.link.clone(), self.blocks.clone());
         let version = KeptVersion::new(root, copy, area, self.blocks.clone(), fetcher);
         Ok(Some(version.of_damaged_copy(home.location.selection.is_damaged)))

@@ -268,7 +268,8 @@ impl CopyTasks {
             && (result.has_metadata || !work.only_warns_of_tables())
         {
             let Findings { tables, warnings } = self.process_tables(work, &result.foreign, secrets, cancel).await?;
-            (result.tables, result.warnings) = (Some(first(tables)), Some(warnings));
+            result.tables = Some(first(tables));
+            result.warnings = Some(warnings);
         }
         Ok(report)
     }
@@ -296,7 +297,8 @@ impl CopyTasks {
         let listing =
             cancel.run_until_cancelled(Listing::of_sources(&file, &mounts)).await.ok_or(WorkError::Cancelled)??;
         let crashed = |error| WorkError::new(Reason::Internal, &error, false);
-        let (listed, foreign) = (listing.clone(), foreign.to_vec());
+        let listed = listing.clone();
+        let foreign = foreign.to_vec();
         let find = move || listed.metadata(old_place::MAX_FILES, |path| foreign.iter().any(|it| is_within(path, it)));
         let Metadata { mut logs, others, unlisted } =
             fluvial_runtime::spawn_blocking(find).await.map_err(crashed)??;
@@ -316,7 +318,8 @@ impl CopyTasks {
         };
         let logs = without_superseded(logs, &tree).await?;
         let process = |table: TableLog| {
-            let (tree, place) = (tree(), work.target.clone());
+            let tree = tree();
+            let place = work.target.clone();
             let thread = fluvial_runtime::spawn_blocking(move || tree.process(table, &place));
             async move { Ok::<_, WorkError>(thread.await.map_err(crashed)??) }
         };
@@ -337,7 +340,8 @@ impl CopyTasks {
 
     /// Adds a row for each table to the file report with the root `earlier`, and uploads the result to the hub.
     async fn extend_report(&self, earlier: Option<&str>, tables: &[RelocatedTable]) -> Result<Summary, WorkError> {
-        let (earlier, store) = (self.core.pulled(earlier).await?, self.core.blocks.clone());
+        let earlier = self.core.pulled(earlier).await?;
+        let store = self.core.blocks.clone();
         let added: Vec<_> = tables.iter().map(report_row).collect();
         let written = fluvial_runtime::spawn_blocking(move || {
             let lines = earlier.into_iter().flat_map(|root| file_report::read(root, store.getter()));

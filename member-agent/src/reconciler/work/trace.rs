@@ -68,7 +68,8 @@ pub(super) fn reported(report: &Report) {
             attempt.stage = Some(Span { parent: Some(attempt.span.id), ..attempt.span.trace.span(name) });
         }
         attempt.span.attributes.truncate(1);
-        let (files, bytes) = (copy.progress.files_done, copy.progress.bytes_done);
+        let files = copy.progress.files_done;
+        let bytes = copy.progress.bytes_done;
         attempt.span.attributes.extend([("fluvial.files", json!(files)), ("fluvial.bytes", json!(bytes))]);
     });
 }

@@ -98,7 +98,8 @@ impl Watcher<'_> {
             self.publish(failed(problem(Reason::NotWatched, why))).await?;
             return std::future::pending().await;
         }
-        let (inbox, mut remark) = (Arc::default(), None);
+        let inbox = Arc::default();
+        let mut remark = None;
         loop {
             let places = self.places().await?;
             let interruption = tokio::select! {
@@ -152,7 +153,8 @@ impl Watcher<'_> {
         inbox: &Arc<Inbox>,
         remark: Option<String>,
     ) -> Result<Interruption, WorkError> {
-        let (sources, events) = (self.work.sources.clone(), inbox.clone());
+        let sources = self.work.sources.clone();
+        let events = inbox.clone();
         let mut next = blocking(move || Watch::start(&sources, &places, events)).await?;
         let mut report = WatchReport { remark, ..new_session() };
         loop {
@@ -172,14 +174,17 @@ impl Watcher<'_> {
 
     async fn read_queues(&self) -> Result<Infallible, WorkError> {
         let (problems, mut latest) = watch::channel(vec![None; self.work.sources.len()]);
-        let (inbox, mut readers) = (Arc::<Inbox>::default(), Vec::new());
+        let inbox = Arc::<Inbox>::default();
+        let mut readers = Vec::new();
         for (at, source) in self.work.sources.iter().enumerate() {
             let queue =
                 Queue::open(&locate::location_for(Access::Read, source, self.secrets, &self.core.env.transfer)?)?;
-            let (subscriber, problems) = (Subscriber::new(queue, source.clone(), inbox.clone()), &problems);
+            let subscriber = Subscriber::new(queue, source.clone(), inbox.clone());
+            let problems = &problems;
             readers.push(read_queue(subscriber, move |problem| problems.send_modify(|all| all[at] = problem)));
         }
-        let (mut readers, mut report) = (futures::future::join_all(readers), new_session());
+        let mut readers = futures::future::join_all(readers);
+        let mut report = new_session();
         loop {
             tokio::select! {
                 _ = &mut readers => return Err(WorkError::Cancelled),
@@ -230,13 +235,15 @@ impl Watcher<'_> {
 async fn read_queue(subscriber: Arc<Subscriber>, tell: impl Fn(Option<Problem>)) {
     let patience = || Backoff::new(MIN_DELAY, MAX_QUEUE_DELAY);
     // The first call does not wait for messages, so that users see at once whether the queue can be read.
-    let (mut backoff, mut wait_seconds) = (patience(), 0);
+    let mut backoff = patience();
+    let mut wait_seconds = 0;
     loop {
         let began = Instant::now();
         match Box::pin(subscriber.pull(wait_seconds)).await {
             Ok(has_any) => {
                 tell(None);
-                (backoff, wait_seconds) = (patience(), QUEUE_WAIT_SECONDS);
+                backoff = patience();
+                wait_seconds = QUEUE_WAIT_SECONDS;
                 if !has_any {
                     // Avoid a busy loop if the server answers at once instead of waiting for messages.
                     tokio::time::sleep_until(began + MIN_DELAY).await;

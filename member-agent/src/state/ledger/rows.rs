@@ -96,7 +96,8 @@ pub(super) fn open(file: &Path, storage: &SecretStorage) -> Result<(CheckedDatab
     let mut statement = connection.prepare("SELECT name, value FROM state")?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let (name, value): (String, i64) = (row.get(0)?, row.get(1)?);
+        let name: String = row.get(0)?;
+        let value: i64 = row.get(1)?;
         match name.as_str() {
             EPOCH => held.position.epoch = read(value),
             CURSOR => held.position.cursor = read(value),
@@ -154,9 +155,12 @@ fn assignments(connection: &Connection, held: &mut LedgerState, storage: &Secret
            UNION ALL SELECT id, generation, work, secrets, withdrawn FROM gated_assignments
          ) AS on_disk LEFT JOIN in_memory.secrets AS kept USING (id)",
     )?;
-    let (mut rows, mut exposed) = (statement.query([])?, Vec::new());
+    let mut rows = statement.query([])?;
+    let mut exposed = Vec::new();
     while let Some(row) = rows.next()? {
-        let (id, work, on_disk): (String, String, String) = (row.get(0)?, row.get(2)?, row.get(3)?);
+        let id: String = row.get(0)?;
+        let work: String = row.get(2)?;
+        let on_disk: String = row.get(3)?;
         let content = |source| Fault::Content(id.clone(), source);
         let on_disk: Secrets = serde_json::from_str(&on_disk).map_err(content)?;
         let was_on_disk = !on_disk.are_lost();
@@ -182,7 +186,8 @@ fn reports(connection: &Connection, held: &mut LedgerState) -> Result<(), Fault>
     )?;
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
-        let (id, report): (String, String) = (row.get(0)?, row.get(3)?);
+        let id: String = row.get(0)?;
+        let report: String = row.get(3)?;
         let reported = StoredReport {
             generation: read(row.get(1)?),
             sequence: read(row.get(2)?),
@@ -219,8 +224,10 @@ fn put(connection: &Connection, change: &Change, storage: &SecretStorage) -> Res
     match change {
         Change::Assign(assignment) => {
             let Assignment { id, generation, work, secrets, unassigned } = &**assignment;
-            let (needed, generation) = (features::needed(work), stored(*generation));
-            let (work, mut secrets) = (json(id, work.to_json())?, json(id, serde_json::to_string(secrets))?);
+            let needed = features::needed(work);
+            let generation = stored(*generation);
+            let work = json(id, work.to_json())?;
+            let mut secrets = json(id, serde_json::to_string(secrets))?;
             // If the secret values must stay off the disk, the row there only marks them as lost. An agent that no
             // longer has them then waits until the hub sends them again.
             if storage.keeps_in_memory(assignment) {

@@ -70,7 +70,8 @@ fn nobody() -> HashSet<String> {
 #[test]
 fn accepted_assignments_survive_a_crash() {
     let (dir, ledger) = open();
-    let (a, b) = (scan("a", 3, 1), scan("b", 4, 1));
+    let a = scan("a", 3, 1);
+    let b = scan("b", 4, 1);
     assert_eq!(ledger.assign(&a, true).unwrap(), Acceptance::Accept);
     assert_eq!(ledger.assign(&b, true).unwrap(), Acceptance::Accept);
     ledger.report(&a.id, 3, &last_report("x")).unwrap();
@@ -125,7 +126,8 @@ fn different_epoch_overrides_higher_generations() {
 #[test]
 fn completed_full_sync_unassigns_missing_entries() {
     let (dir, ledger) = open();
-    let (a, b) = (scan("a", 1, 1), scan("b", 1, 1));
+    let a = scan("a", 1, 1);
+    let b = scan("b", 1, 1);
     ledger.assign(&a, true).unwrap();
     ledger.assign(&b, true).unwrap();
     // An interrupted sync unassigns nothing.
@@ -142,7 +144,8 @@ fn completed_full_sync_unassigns_missing_entries() {
 #[test]
 fn changed_since_reports_updates_and_removals() {
     let (dir, ledger) = open();
-    let (a, b) = (scan("a", 1, 1), scan("b", 1, 1));
+    let a = scan("a", 1, 1);
+    let b = scan("b", 1, 1);
     let ids = |changed: &Changed| {
         changed.entries.iter().map(|entry| entry.assignment.work.dataset().name.clone()).collect::<Vec<_>>()
     };

@@ -61,7 +61,8 @@ impl Outbox {
         }
         for entry in entries {
             let hour = entry.counts.map(|_| if pending < MAX_HOURLY { entry.at.as_second() / 3600 } else { 0 });
-            let (key, mut sum) = (json!([entry.consumer, hour]).to_string(), entry.clone());
+            let key = json!([entry.consumer, hour]).to_string();
+            let mut sum = entry.clone();
             let known =
                 txn.query_row("SELECT entry FROM pending WHERE key = ?1", [&key], |row| row.get::<_, String>(0));
             if let Some(known) = known.optional()? {
@@ -104,7 +105,9 @@ impl Outbox {
 
     fn due(&self, is_due: impl Fn(&Entry) -> bool) -> Result<(Vec<i64>, Vec<Entry>), Error> {
         let mut select = self.0.prepare("SELECT rowid, entry FROM pending ORDER BY rowid")?;
-        let (mut found, mut rows, mut entries) = (select.query([])?, Vec::new(), Vec::new());
+        let mut found = select.query([])?;
+        let mut rows = Vec::new();
+        let mut entries = Vec::new();
         while entries.len() < MAX_ENTRIES
             && let Some(row) = found.next()?
         {

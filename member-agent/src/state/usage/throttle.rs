@@ -61,7 +61,9 @@ mod tests {
     #[test]
     fn steady_reads_are_reported_once_per_interval() {
         let entries = [Entry { consumer: Consumer::default(), counts: None, at: jiff::Timestamp::UNIX_EPOCH }];
-        let (mut throttle, start, mut reports) = (Throttle::new(REPORT_INTERVAL), Instant::now(), Vec::new());
+        let mut throttle = Throttle::new(REPORT_INTERVAL);
+        let start = Instant::now();
+        let mut reports = Vec::new();
         for second in (0..600).chain([700, 701]) {
             let now = start + Duration::from_secs(second);
             if throttle.is_due(&entries[0], now) {

@@ -113,7 +113,8 @@ impl Trust {
     ) -> Result<reqwest::Client, String> {
         // The first provider that is installed stays; every crate of the workspace installs this one.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let (tls, mut roots) = (rustls::ClientConfig::builder(), self.system.current());
+        let tls = rustls::ClientConfig::builder();
+        let mut roots = self.system.current();
         let tls = if self.given.is_empty() {
             tls.with_root_certificates(roots)
         } else {
@@ -235,7 +236,8 @@ impl SystemRoots {
         let mut cached = self.0.locked();
         cached.take_if(|(loaded, _)| loaded.elapsed() > Self::RELOAD_AFTER);
         let (_, roots) = cached.get_or_insert_with(|| {
-            let (mut roots, found) = (RootCertStore::empty(), rustls_native_certs::load_native_certs());
+            let mut roots = RootCertStore::empty();
+            let found = rustls_native_certs::load_native_certs();
             if found.certs.is_empty()
                 && let Some(error) = found.errors.first()
             {

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn only_clones_share_their_state() {
-        let (context, other) = (TransferContext::default(), TransferContext::default());
+        let context = TransferContext::default();
+        let other = TransferContext::default();
         let clone = context.clone();
         assert!(Arc::ptr_eq(&context.state::<String>(), &clone.state::<String>()));
         assert!(!Arc::ptr_eq(&context.state::<String>(), &other.state::<String>()));

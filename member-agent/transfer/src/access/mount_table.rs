@@ -39,9 +39,11 @@ fn mount_line(line: &str, directory: &Path) -> Option<MountLine> {
     let (front, back) = line.split_once(" - ")?;
     let mut front = front.split(' ').skip(2);
     let device = front.next()?.to_owned();
-    let (root, at) = (unescape(front.next()?), PathBuf::from(unescape(front.next()?)));
+    let root = unescape(front.next()?);
+    let at = PathBuf::from(unescape(front.next()?));
     let mut back = back.split(' ');
-    let (fs_type, source) = (back.next()?.to_owned(), unescape(back.next()?));
+    let fs_type = back.next()?.to_owned();
+    let source = unescape(back.next()?);
     at.starts_with(directory).then_some(MountLine { device, root, directory: at, fs_type, source })
 }
 

@@ -123,7 +123,8 @@ impl Queue {
         let failed = |why: String| QueueError::Failed(format!("{action} at the queue of {}: {why}", self.source));
         let broken = |error: reqwest::Error| failed(innermost(&error.without_url()));
         fields["QueueUrl"] = json!(self.url.as_str());
-        let (server, body) = (format!("{}/", self.url.origin().ascii_serialization()), fields.to_string());
+        let server = format!("{}/", self.url.origin().ascii_serialization());
+        let body = fields.to_string();
         let request = http::Request::post(&server)
             .header("content-type", "application/x-amz-json-1.0")
             .header("x-amz-target", format!("AmazonSQS.{action}"))
@@ -131,13 +132,15 @@ impl Queue {
         let (mut head, ()) = request.body(()).map_err(|error| failed(error.to_string()))?.into_parts();
         let signed = self.signer.sign(action, &mut head).await?;
         let request = self.http.post(server).headers(head.headers).body(body).timeout(TIME_LIMIT);
-        let (mut response, mut bytes) = (request.send().await.map_err(broken)?, Vec::new());
+        let mut response = request.send().await.map_err(broken)?;
+        let mut bytes = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(broken)?
             && bytes.len() < MAX_RESPONSE
         {
             bytes.extend_from_slice(&chunk);
         }
-        let (status, answer) = (response.status(), serde_json::from_slice::<Value>(&bytes).unwrap_or_default());
+        let status = response.status();
+        let answer = serde_json::from_slice::<Value>(&bytes).unwrap_or_default();
         if status.is_success() && answer.is_object() {
             return Ok(answer);
         }

@@ -245,7 +245,8 @@ impl Limits {
     }
 
     fn fit_metadata(&self, given: &BTreeMap<String, String>, notes: &mut Vec<String>) -> BTreeMap<String, String> {
-        let (mut kept, mut room) = (BTreeMap::new(), self.metadata_bytes - OWN_BYTES);
+        let mut kept = BTreeMap::new();
+        let mut room = self.metadata_bytes - OWN_BYTES;
         for (name, value) in given {
             let spelled = self.metadata_name(name);
             let is_plain = value.trim() == value && value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
@@ -322,7 +323,8 @@ impl AttributeSupport {
     }
 
     fn fit(&self, given: &Attributes) -> (Attributes, Vec<String>) {
-        let (limits, mut kept) = (self.limits, given.clone());
+        let limits = self.limits;
+        let mut kept = given.clone();
         let mut notes: Vec<String> = kept.unread.take().into_iter().collect();
         let forbidden = |c: char| c.is_control() || !(limits.unicode || c.is_ascii());
         for (name, field) in kept.fields() {

@@ -55,7 +55,8 @@ impl Dal {
 
     /// Maps an OpenDAL error.
     pub(super) fn failed(&self, op: &'static str, path: &str, error: &opendal::Error) -> TransferError {
-        let (backend, path) = (self.name.clone(), path.to_owned());
+        let backend = self.name.clone();
+        let path = path.to_owned();
         let cause = std::error::Error::source(error).map(innermost);
         let mut why = cause.unwrap_or_else(|| error.message().to_owned());
         why.truncate(why.floor_char_boundary(MAX_QUOTED_MESSAGE));

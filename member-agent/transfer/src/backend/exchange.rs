@@ -115,12 +115,14 @@ impl Connection {
     ) -> Result<Reply, TransferError> {
         crate::access::metadata_services::check(request.uri().host().unwrap_or_default())
             .map_err(|why| TransferError::BadLocation { uri: self.backend.clone(), why: why.to_owned() })?;
-        let (lasts, watchdog) = (changes(request.method(), request.uri().query()), Watchdog::default());
+        let lasts = changes(request.method(), request.uri().query());
+        let watchdog = Watchdog::default();
         if [Method::PUT, Method::POST].contains(request.method()) {
             let length = request.body().len();
             request.headers_mut().insert(CONTENT_LENGTH, length.into());
         }
-        let (http, request) = (self.http.clone(), request.map(|body| watchdog.body(body)));
+        let http = self.http.clone();
+        let request = request.map(|body| watchdog.body(body));
         let exchange = Box::pin(async move {
             tokio::select! {
                 answer = exchange(&http, request, expected, &watchdog) => answer,
@@ -139,7 +141,8 @@ impl Connection {
 
     /// The error for a malformed response with a success status. `what` describes the defect.
     pub(super) fn malformed(&self, op: &'static str, path: &str, what: &str) -> TransferError {
-        let (backend, path) = (self.backend.clone(), path.to_owned());
+        let backend = self.backend.clone();
+        let path = path.to_owned();
         TransferError::Server { op, backend, path, status: 200, code: format!("with {what}") }
     }
 
@@ -156,7 +159,8 @@ async fn exchange(
     watchdog: &Watchdog,
 ) -> Result<Reply, TransportError> {
     let mut response = http.execute(request.try_into()?).await?;
-    let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
+    let status = response.status();
+    let headers = std::mem::take(response.headers_mut());
     let max = match expected {
         _ if !status.is_success() => MAX_ERROR,
         Expected::Stream(length)

@@ -116,7 +116,8 @@ impl HuggingFace {
     }
 
     async fn walk(&self, commit: &Commit, found: mpsc::Sender<Found>) -> Result<(), TransferError> {
-        let (repository, top) = (&self.repository, self.top.as_str());
+        let repository = &self.repository;
+        let top = self.top.as_str();
         let mut pages = repository.list(&commit.sha, top, true);
         let mut page = match pages.next().await {
             Err(TransferError::NotFound { .. }) if !top.is_empty() => {

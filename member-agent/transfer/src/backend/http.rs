@@ -136,7 +136,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_upload_times_out_only_after_it_stops_moving() {
-        let (watchdog, start) = (Watchdog::default(), Instant::now());
+        let watchdog = Watchdog::default();
+        let start = Instant::now();
         let body = watchdog.body(vec![0; 32 * Watchdog::CHUNK].into());
         let mut connection = reqwest::Response::from(http::Response::new(body));
         let send = async {
@@ -151,7 +152,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn throttling_is_retried_for_longer_than_other_failures() {
         for (code, seconds) in [("SlowDown", 30..100), ("InternalError", 3..10)] {
-            let (start, none) = (Instant::now(), String::new);
+            let start = Instant::now();
+            let none = String::new;
             let busy =
                 || TransferError::Server { op: "", backend: none(), path: none(), status: 503, code: code.into() };
             retried(|| async { Err::<(), _>(busy()) }).await.unwrap_err();

@@ -102,7 +102,8 @@ impl Plan {
             return;
         }
         self.full_pages += 1;
-        let (first, last) = (keys.first().copied().unwrap_or_default(), keys.last().copied().unwrap_or_default());
+        let first = keys.first().copied().unwrap_or_default();
+        let last = keys.last().copied().unwrap_or_default();
         let shared = last.char_indices().zip(first.chars()).take_while(|((_, one), other)| one == other);
         let levels: Vec<_> = shared.map(|(at, _)| at).filter(|(at, _)| *at >= depth).take(self.room(depth)).collect();
         let rest = KeyRange { token: next, ..range };
@@ -123,7 +124,8 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
     page: impl Fn(KeyRange) -> F,
     pages: &mpsc::Sender<Vec<T>>,
 ) -> Result<(), TransferError> {
-    let (mut plan, mut running) = (Plan::of(KeyRange::all(prefix)), FuturesUnordered::new());
+    let mut plan = Plan::of(KeyRange::all(prefix));
+    let mut running = FuturesUnordered::new();
     loop {
         // A request keeps its slot until its page can be forwarded, and all other requests are still polled meanwhile.
         running.extend(plan.waiting.drain(..).map(|range| {
@@ -145,7 +147,8 @@ pub(super) async fn list<T: Keyed, F: Future<Output = Result<Page<T>, TransferEr
             && let Some(rest) = plan.serial.take()
         {
             tracing::info!(prefix, "the store does not list ranges of keys: listing page by page");
-            (plan, running) = (Plan { is_unordered: true, ..Plan::of(rest) }, FuturesUnordered::new());
+            plan = Plan { is_unordered: true, ..Plan::of(rest) };
+            running = FuturesUnordered::new();
         }
     }
 }

@@ -238,10 +238,11 @@ mod tests {
         assert!((4.4..4.7).contains(&took), "{took}");
 
         limit.take(1_000_000).await;
-        let (start, faster) = (Instant::now(), async {
+        let start = Instant::now();
+        let faster = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
             rate.store(1_000_000, Ordering::SeqCst);
-        });
+        };
         tokio::join!(limit.take(1), faster);
         assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
 
@@ -261,7 +262,9 @@ mod tests {
         ) {
             let start = Instant::now();
             let mut bucket = Tokens { left: 0.0, filled: start };
-            let (mut now, mut taken, mut largest) = (start, 0_u64, 0_u64);
+            let mut now = start;
+            let mut taken = 0_u64;
+            let mut largest = 0_u64;
             for (bytes, wait_ms) in readings {
                 now += Duration::from_millis(wait_ms);
                 if bucket.take(bytes, rate, now).is_ok() {

@@ -230,7 +230,9 @@ impl LocalBackend {
         path: &RelativePath,
         call: impl FnOnce(&Inner, &Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, TransferError> {
-        let (inner, path, under_way) = (self.inner.clone(), path.clone(), self.inner.calls.begin());
+        let inner = self.inner.clone();
+        let path = path.clone();
+        let under_way = self.inner.calls.begin();
         blocking(move || {
             let _under_way = under_way;
             let full = inner.full(&path);
@@ -314,7 +316,8 @@ impl Reader for LocalBackend {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        let (inner, path) = (self.inner.clone(), path.clone());
+        let inner = self.inner.clone();
+        let path = path.clone();
         blocking(move || {
             let full = inner.full(&path);
             let io = |error| inner.failed("stat", path.as_str(), error);
@@ -349,7 +352,8 @@ impl Reader for LocalBackend {
     }
 
     async fn list_prefixes(&self, prefixes: &[&str], found: mpsc::Sender<Found>) -> Result<bool, TransferError> {
-        let (inner, prefixes) = (self.inner.clone(), Vec::from_iter(prefixes.iter().map(|it| (*it).to_owned())));
+        let inner = self.inner.clone();
+        let prefixes = Vec::from_iter(prefixes.iter().map(|it| (*it).to_owned()));
         blocking(move || walk::walk_prefixes(&inner, &prefixes, &found)).await
     }
 
@@ -401,7 +405,9 @@ impl StorageBackend for LocalBackend {
 
     async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
         let Some(from) = from.downcast_ref::<Self>() else { return Ok(false) };
-        let (origin, file, new) = (from.inner.root.clone(), file.clone(), path.clone());
+        let origin = from.inner.root.clone();
+        let file = file.clone();
+        let new = path.clone();
         self.run("link", path, move |inner, _| directory::hard_link(&origin, &file.path, &file.tag, &inner.root, &new))
             .await
     }
@@ -415,7 +421,10 @@ impl StorageBackend for LocalBackend {
         tag: &Tag,
     ) -> Result<Option<Written>, TransferError> {
         let Some(from) = from.downcast_ref::<Self>() else { return Ok(None) };
-        let (from, below, file, tag) = (from.inner.clone(), below.clone(), *file, tag.clone());
+        let from = from.inner.clone();
+        let below = below.clone();
+        let file = *file;
+        let tag = tag.clone();
         self.run("copy", path, move |inner, full| {
             let source = from.resolved(&from.full(&below), write::open_inside)?;
             if tag_of(&source.metadata()?) != tag {
@@ -431,7 +440,8 @@ impl StorageBackend for LocalBackend {
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
-        let (length, most) = (self.inner.root.join(path.as_str()).as_os_str().len(), PATH_MAX as usize - 1);
+        let length = self.inner.root.join(path.as_str()).as_os_str().len();
+        let most = PATH_MAX as usize - 1;
         if length > most {
             return Some(format!("with the target directory its path has {length} bytes; the system allows {most}"));
         }
@@ -449,12 +459,17 @@ impl StorageBackend for LocalBackend {
         file: &File,
         _attributes: &Attributes,
     ) -> Result<Option<Written>, TransferError> {
-        let (from, tag, new, file) = (from.clone(), tag.clone(), to.clone(), *file);
+        let from = from.clone();
+        let tag = tag.clone();
+        let new = to.clone();
+        let file = *file;
         self.run("rename", to, move |inner, _| directory::rename(&inner.root, &from, &tag, &new, &file)).await
     }
 
     async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
-        let (below, tag, file) = (path.clone(), tag.clone(), *file);
+        let below = path.clone();
+        let tag = tag.clone();
+        let file = *file;
         let updated =
             self.run("set mode", path, move |inner, _| directory::set_mode_and_time(&inner.root, &below, &tag, &file));
         updated

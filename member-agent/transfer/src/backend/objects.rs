@@ -182,7 +182,8 @@ impl Objects {
     /// Whether this backend's requests can also reach the other backend's bucket, because both have the same endpoint
     /// and identity.
     fn reaches(&self, other: &Self) -> bool {
-        let (own, theirs) = (&self.client.route.account, &other.client.route.account);
+        let own = &self.client.route.account;
+        let theirs = &other.client.route.account;
         std::ptr::eq(self.dialect, other.dialect)
             && (&own.endpoint, &own.region) == (&theirs.endpoint, &theirs.region)
             && own.signer.same_identity(&theirs.signer)

@@ -31,7 +31,8 @@ pub(super) struct Selector(Option<Arc<Rules>>);
 
 impl Selector {
     pub(super) fn of(location: &Location) -> Result<Self, TransferError> {
-        let (filter, nested) = (&location.selection.filter, &location.selection.nested);
+        let filter = &location.selection.filter;
+        let nested = &location.selection.nested;
         if filter.is_empty() && nested.is_empty() {
             return Ok(Self::default());
         }
@@ -78,7 +79,8 @@ impl Selector {
         if self.0.is_none() {
             return Box::pin(list(found)).await;
         }
-        let ((sender, mut receiver), mut pass) = (mpsc::channel::<Found>(QUEUE), self.pass());
+        let (sender, mut receiver) = mpsc::channel::<Found>(QUEUE);
+        let mut pass = self.pass();
         let forward = async move {
             while let Some(entry) = receiver.recv().await {
                 let selected = match entry {

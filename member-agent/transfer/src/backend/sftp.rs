@@ -147,7 +147,8 @@ impl Sftp {
     }
 
     fn require_own_directory(&self) -> Result<(), TransferError> {
-        let (uri, why) = (self.tree.name.clone(), "a copy needs a directory of its own".to_owned());
+        let uri = self.tree.name.clone();
+        let why = "a copy needs a directory of its own".to_owned();
         parent(&self.tree.root).map(drop).ok_or(TransferError::BadLocation { uri, why })
     }
 
@@ -240,7 +241,8 @@ impl Reader for Sftp {
     }
 
     async fn stat(&self, path: &RelativePath) -> Result<Found, TransferError> {
-        let (found, mut settling) = (self.look_up(path).await?, Settling::default());
+        let found = self.look_up(path).await?;
+        let mut settling = Settling::default();
         // A large file is read in several parts, so its tag must be reliable before the first read.
         if self.view.settles && is_fresh(&found.entry) && found.entry.totals().bytes > SMALL_FILE {
             settling.saw(&found.entry);
@@ -269,7 +271,8 @@ impl Reader for Sftp {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, TransferError> {
-        let (path, tag) = (self.locate("read", path).await?, tag.cloned());
+        let path = self.locate("read", path).await?;
+        let tag = tag.cloned();
         self.tree.run("read", path, move |at| async move { at.read(tag.as_ref(), offset, length).await }).await
     }
 
@@ -336,7 +339,8 @@ impl StorageBackend for Sftp {
     }
 
     fn refuses_name(&self, path: &RelativePath) -> Option<String> {
-        let (length, most) = (self.tree.full(path).len(), PATH_MAX as usize - 1 - temporary_name().len());
+        let length = self.tree.full(path).len();
+        let most = PATH_MAX as usize - 1 - temporary_name().len();
         if length > most {
             return Some(format!("with the target directory its path has {length} bytes; at most {most} are allowed"));
         }
@@ -350,7 +354,8 @@ impl StorageBackend for Sftp {
         _: &Attributes,
         data: Bytes,
     ) -> Result<Written, TransferError> {
-        let (temporary, file) = (temporary_name(), *file);
+        let temporary = temporary_name();
+        let file = *file;
         self.tree
             .run("write", path, move |at| async move { at.put(&temporary, &file, &data).await })
             .await
@@ -360,7 +365,8 @@ impl StorageBackend for Sftp {
     async fn hard_link(&self, path: &RelativePath, from: &dyn Reader, file: &Found) -> Result<bool, TransferError> {
         let from = from.downcast_ref::<Self>().filter(|from| Arc::ptr_eq(&from.tree.pool, &self.tree.pool));
         let Some(from) = from.map(|from| from.tree.full(&file.path)) else { return Ok(false) };
-        let (tag, temporary) = (file.tag.clone(), temporary_name());
+        let tag = file.tag.clone();
+        let temporary = temporary_name();
         let link =
             self.tree.run("link", path, |at| async move { if_possible(at.link_from(&from, &tag, &temporary).await) });
         Ok(link.await?.is_some())
@@ -379,14 +385,17 @@ impl StorageBackend for Sftp {
         if from == to {
             return Ok(None);
         }
-        let (from, tag, file) = (self.tree.full(from), tag.clone(), *file);
+        let from = self.tree.full(from);
+        let tag = tag.clone();
+        let file = *file;
         let moved =
             self.tree.run("rename", to, move |at| async move { if_possible(at.move_from(&from, &tag, &file).await) });
         Ok(moved.await?.map(|tag| Written { tag, checked: false }))
     }
 
     async fn set_mode_and_time(&self, path: &RelativePath, tag: &Tag, file: &File) -> Result<Tag, TransferError> {
-        let (tag, file) = (tag.clone(), *file);
+        let tag = tag.clone();
+        let file = *file;
         self.tree.run("set mode", path, move |at| async move { at.set_mode_and_time(&tag, &file).await }).await
     }
 
@@ -420,7 +429,8 @@ impl StorageBackend for Sftp {
         offset: u64,
         data: Bytes,
     ) -> Result<String, TransferError> {
-        let (upload, open) = (upload.to_owned(), self.open_uploads());
+        let upload = upload.to_owned();
+        let open = self.open_uploads();
         let write = self.tree.run("write", path, move |at| async move {
             match open {
                 Some(open) => open.append(&at, &upload, offset, &data).await,
@@ -438,7 +448,8 @@ impl StorageBackend for Sftp {
         _: &[String],
     ) -> Result<Written, TransferError> {
         self.temporaries.ended(upload);
-        let (upload, file) = (upload.to_owned(), *file);
+        let upload = upload.to_owned();
+        let file = *file;
         if let Some(open) = self.open_uploads() {
             let upload = upload.clone();
             self.tree
@@ -473,7 +484,8 @@ impl StorageBackend for Sftp {
     }
 
     async fn make_symlink(&self, path: &RelativePath, target: &str) -> Result<Written, TransferError> {
-        let (temporary, target) = (temporary_name(), target.to_owned());
+        let temporary = temporary_name();
+        let target = target.to_owned();
         self.tree
             .run("make link", path, |at| async move { at.make_symlink(&temporary, &target).await })
             .await

@@ -82,12 +82,14 @@ impl Uploader {
     where
         F: Future<Output = Result<Bytes, TransferError>>,
     {
-        let (size, step) = (self.file.size, self.part_size);
+        let size = self.file.size;
+        let step = self.part_size;
         if size <= step {
             return self.finish(read(0, size).await?).await;
         }
         let id = &self.begin().await?;
-        let (this, at_once) = (&self, if self.backend.part_limits().in_order { 1 } else { at_once });
+        let this = &self;
+        let at_once = if self.backend.part_limits().in_order { 1 } else { at_once };
         let parts = stream::iter(0..size.div_ceil(step)).map(|number| {
             let data = read(number * step, step.min(size - number * step));
             async move { this.put_part(id, number, data.await?).await }

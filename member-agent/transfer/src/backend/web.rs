@@ -186,7 +186,9 @@ impl Web {
     }
 
     fn malformed(&self, op: &'static str, path: &str, what: &str) -> TransferError {
-        let (backend, path, code) = (self.name.clone(), path.to_owned(), format!("with {what}"));
+        let backend = self.name.clone();
+        let path = path.to_owned();
+        let code = format!("with {what}");
         TransferError::Server { op, backend, path, status: 200, code }
     }
 
@@ -210,7 +212,9 @@ impl Web {
             request = request.header(header::AUTHORIZATION, authorization.clone());
         }
         let response = self.step(op, request.send()).await?;
-        let (status, backend, path) = (response.status(), self.name.clone(), path.to_owned());
+        let status = response.status();
+        let backend = self.name.clone();
+        let path = path.to_owned();
         match status {
             status if status.is_success() => Ok(response),
             StatusCode::RANGE_NOT_SATISFIABLE => Ok(response),
@@ -270,7 +274,8 @@ impl Web {
             .pop_if_empty()
             .extend(directory.components())
             .push("");
-        let (op, path) = ("list", directory.as_str());
+        let op = "list";
+        let path = directory.as_str();
         let page = retried(|| async {
             let answer = self.send(op, path, Method::GET, &url, &HeaderMap::new()).await?;
             let html = answer.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
@@ -280,7 +285,8 @@ impl Web {
             self.body(op, path, answer, MAX_INDEX).await
         })
         .await?;
-        let (mut directories, mut files) = (Vec::new(), Vec::new());
+        let mut directories = Vec::new();
+        let mut files = Vec::new();
         for IndexEntry { name, is_directory } in entries(&url, &String::from_utf8_lossy(&page)) {
             let full = if directory.is_root() { name } else { format!("{directory}/{name}") };
             let path = RelativePath::parse(&full).map_err(|error| self.bad_entry(&full, error.to_string()))?;
@@ -408,7 +414,8 @@ impl Source for Web {
             let value = header::HeaderValue::from_str(value).map_err(|_| self.changed(path.as_str()))?;
             headers.insert(name, value);
         }
-        let (op, shown) = ("read", path.as_str());
+        let op = "read";
+        let shown = path.as_str();
         retried(|| async {
             let answer = self.send(op, shown, Method::GET, &url, &headers).await?;
             let size = match answer.status() {

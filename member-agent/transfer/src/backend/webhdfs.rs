@@ -161,7 +161,8 @@ fn to_found(path: RelativePath, metadata: &Metadata) -> Found {
     if metadata.is_dir() {
         return Found { path, entry: Entry::DIRECTORY, tag: Tag(String::new()) };
     }
-    let (size, mtime_ns) = (metadata.content_length(), mtime_of(metadata));
+    let size = metadata.content_length();
+    let mtime_ns = mtime_of(metadata);
     Found { path, entry: Entry::File(File { size, mtime_ns, mode: MODE, digest: None }), tag: tag_of(metadata) }
 }
 

@@ -92,7 +92,8 @@ pub async fn abort_uploads(job: &str, target: &dyn StorageBackend, journal: &Jou
 
 /// Drops what this machine keeps about a job, and leaves its target alone.
 pub async fn forget(job: &str, journal: &Journal) -> Result<(), TransferError> {
-    let (job, journal) = (job.to_owned(), journal.clone());
+    let job = job.to_owned();
+    let journal = journal.clone();
     blocking(move || {
         remove_listings(&journal, &job);
         clear_spool(&journal, &job);
@@ -109,9 +110,11 @@ async fn own_files_among_others(
 ) -> Result<Option<Vec<RelativePath>>, TransferError> {
     let mount = OpenMount { path: RelativePath::root(), backend: backend.clone() };
     let at_target = Listing::of(&listing_file(journal, job, "target"), &[mount], Detail::Tags).await?;
-    let (job, journal) = (job.to_owned(), journal.clone());
+    let job = job.to_owned();
+    let journal = journal.clone();
     blocking(move || {
-        let (mut rows, mut own) = (Rows::of(&at_target), Vec::new());
+        let mut rows = Rows::of(&at_target);
+        let mut own = Vec::new();
         let mut has_others = at_target.has_report()?;
         while let Some(row) = rows.next()? {
             if row.entry.is_directory() {

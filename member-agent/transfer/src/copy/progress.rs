@@ -100,7 +100,10 @@ impl Meter {
     }
 
     pub(crate) fn phase(&self, phase: Phase) {
-        self.sender.send_modify(|progress| (progress.phase, progress.bottleneck) = (phase, None));
+        self.sender.send_modify(|progress| {
+            progress.phase = phase;
+            progress.bottleneck = None;
+        });
     }
 
     pub(crate) fn limited_by(&self, bottleneck: Option<Bottleneck>) {

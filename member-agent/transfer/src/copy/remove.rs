@@ -36,7 +36,8 @@ pub(super) async fn remove(pass: &Arc<Pass>, permit: &Permit, early: bool) -> Re
         let page = pass.steps.removals(early, before.as_ref())?;
         let Some(last) = page.last() else { return Ok(()) };
         before = Some(last.path.clone());
-        let (mut files, mut directories) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut directories = Vec::new();
         for PlannedRemoval { path, is_renamed } in page {
             let Some(there) = pass.at_target.get(&path)? else { continue };
             if there.entry.is_directory() {
@@ -157,7 +158,8 @@ pub(super) enum Which {
 
 /// Orders the commit files among some removals into groups that are removed one after the other.
 fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
-    let (mut commits, mut begun) = (Vec::new(), Vec::new());
+    let mut commits = Vec::new();
+    let mut begun = Vec::new();
     for_files(pass, which == Which::Early, |there| {
         match pass.tables.commit(&there) {
             _ if which == Which::Foreign && pass.steps.owner(&there.path)? != Owner::Other => {}
@@ -192,7 +194,8 @@ fn commit_waves(pass: &Pass, which: Which) -> Result<Waves, TransferError> {
 
 /// Removes the commit files among the planned removals. If a table keeps one of them, it keeps all its other files too.
 pub(super) async fn remove_commits(pass: &Arc<Pass>, permit: &Permit, which: Which) -> Result<(), TransferError> {
-    let (mut kept, early) = (HashSet::new(), which == Which::Early);
+    let mut kept = HashSet::new();
+    let early = which == Which::Early;
     for wave in pass.blocking(move |pass| commit_waves(pass, which)).await? {
         for page in wave.chunks(PAGE) {
             let mut files = Vec::new();

@@ -65,9 +65,11 @@ mod tests {
 
     #[test]
     fn each_stage_and_target_state_has_its_decision() {
-        let (job, root) = (CopyJob::new("1", Vec::new(), Location::new("s3://b/x")), "0".repeat(64));
+        let job = CopyJob::new("1", Vec::new(), Location::new("s3://b/x"));
+        let root = "0".repeat(64);
         let report = |server: Option<&str>| {
-            let (totals, none) = (Totals::default(), 0);
+            let totals = Totals::default();
+            let none = 0;
             serde_json::json!({
                 "root": root, "totals": totals, "bytes_copied": none, "bytes_reused": none, "parts_reused": none, "server": server
             })

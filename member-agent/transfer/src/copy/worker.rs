@@ -49,7 +49,8 @@ pub struct NodeJob {
 /// way.
 pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Sender<Reply>) -> BoxFuture<'static, ()> {
     async move {
-        let (Settings { streams, most_streams, part_size, mean_bytes, .. }, memory) = (job.settings, job.memory);
+        let Settings { streams, most_streams, part_size, mean_bytes, .. } = job.settings;
+        let memory = job.memory;
         let source = job.sources.iter().map(|mount| End::of(&*mount.backend)).max().unwrap_or(End::Local);
         let flow = Flow::new(Limits { streams, most_streams, memory, part_size }, source, End::of(&*job.target));
         let reached = tokio::select! {
@@ -61,7 +62,9 @@ pub fn work(job: NodeJob, orders: BoxStream<'static, Order>, replies: mpsc::Send
             return;
         }
         flow.prepare(mean_bytes);
-        let (began, renewed, stopping) = (Instant::now(), AtomicU64::new(0), CancellationToken::new());
+        let began = Instant::now();
+        let renewed = AtomicU64::new(0);
+        let stopping = CancellationToken::new();
         let worker = Arc::new(Worker { job, flow, began, renewed, stopping });
         let _ = replies.try_send(Reply::Ready(memory));
         let serve = async {
@@ -135,7 +138,8 @@ impl Worker {
         mut orders: BoxStream<'static, Order>,
         replies: &mpsc::Sender<Reply>,
     ) -> &'static str {
-        let (mut tasks, mut stop_by) = (JoinSet::new(), None::<Instant>);
+        let mut tasks = JoinSet::new();
+        let mut stop_by = None::<Instant>;
         let why = loop {
             if stop_by.is_some_and(|deadline| tasks.is_empty() || deadline <= Instant::now()) {
                 break "the cluster's agent has told it to";
@@ -195,20 +199,23 @@ impl Worker {
     }
 
     async fn read(&self, source: &SourceFile, offset: u64, length: u64) -> Result<Bytes, Outcome> {
-        let (mount, tag) = (self.mount(source)?, Tag(source.tag.clone()));
+        let mount = self.mount(source)?;
+        let tag = Tag(source.tag.clone());
         let data =
             mount.backend.read(&mount.below(&source.path), version(&tag), offset, length).await.map_err(unread)?;
         if data.len() as u64 == length { Ok(data) } else { Err(Outcome::Declined) }
     }
 
     async fn read_whole(&self, task: &FileTask) -> Result<(File, Attributes, Bytes), Outcome> {
-        let (FileTask { source, is_described, .. }, listed) = (task, File::from(task.listed));
+        let FileTask { source, is_described, .. } = task;
+        let listed = File::from(task.listed);
         let mount = self.mount(source)?;
         if mount.backend.source_detail() == Detail::Full {
             let attributes = mount.backend.attributes_to_write(&source.path, &Attributes::default());
             return Ok((listed, attributes, self.read(source, 0, listed.size).await?));
         }
-        let (path, tag) = (mount.below(&source.path), Tag(source.tag.clone()));
+        let path = mount.below(&source.path);
+        let tag = Tag(source.tag.clone());
         match mount.backend.read_listed(&path, &tag, listed.size).await.map_err(unread)? {
             (_, attributes, data) if *is_described => Ok((listed, attributes, data)),
             (Entry::File(file), attributes, data) => Ok((file, attributes, data)),
@@ -217,7 +224,8 @@ impl Worker {
     }
 
     async fn copy_file(&self, task: FileTask) -> Result<Outcome, Outcome> {
-        let (target, path) = (&self.job.target, &task.source.path);
+        let target = &self.job.target;
+        let path = &task.source.path;
         let read = async {
             let slot = self.flow.admit(Load::File, File::from(task.listed).size).await.map_err(failed)?;
             let (file, attributes, data) = slot.run(Step::Source, self.read_whole(&task)).await?;
@@ -234,7 +242,8 @@ impl Worker {
                 // Ask for one byte more than the size, which shows whether the file has trailing data.
                 let back = target.read(path, Some(&tag), 0, file.size + 1).await?;
                 if Some(hash(back, Digest::of).await?) != file.digest {
-                    let (backend, path) = (target.name().to_owned(), path.to_string());
+                    let backend = target.name().to_owned();
+                    let path = path.to_string();
                     return Err(TransferError::DigestMismatch { backend, path });
                 }
             }

@@ -53,9 +53,12 @@ impl Accounts {
     /// Halves the weight of everything so far.
     pub(super) fn age(&mut self) {
         for account in &mut self.steps {
-            (account.time, account.throttled) = (account.time / 2, account.throttled / 2.0);
+            account.time /= 2;
+            account.throttled /= 2.0;
         }
-        (self.limited, self.transfers, self.bytes) = (self.limited / 2, self.transfers / 2.0, self.bytes / 2.0);
+        self.limited /= 2;
+        self.transfers /= 2.0;
+        self.bytes /= 2.0;
     }
 
     /// Returns the bottleneck. `load` is the share of its processors that the agent uses.

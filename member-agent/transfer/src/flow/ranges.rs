@@ -59,11 +59,14 @@ impl Ranges {
         if self.resting > 0 {
             self.resting -= 1;
         } else if self.to_beat.take().is_some_and(|before| mean > before.mul_f64(PAYS)) {
-            (self.count, self.resting) = (self.count / 2, REST);
+            self.count /= 2;
+            self.resting = REST;
         } else if mean > SLOW && self.age >= FIRST_TRIAL && self.count < MOST {
             // The first round of a trial is not evaluated. It takes bandwidth from the reads that began before it, and
             // would look too good.
-            (self.count, self.to_beat, self.resting) = (self.count * 2, Some(mean), 1);
+            self.count *= 2;
+            self.to_beat = Some(mean);
+            self.resting = 1;
         }
     }
 }

@@ -50,7 +50,8 @@ async fn concurrency_grows_to_what_memory_allows_unless_it_is_fixed() {
 // Promise: migrations/streams
 #[tokio::test(start_paused = true)]
 async fn a_store_that_throttles_is_asked_less_and_is_named() {
-    let (adaptive, fixed) = (flow(true, 128 * MIB), flow(false, 128 * MIB));
+    let adaptive = flow(true, 128 * MIB);
+    let fixed = flow(false, 128 * MIB);
     let (_, refused) = transfer(&adaptive, Load::File, 1000, 20).await;
     let (_, otherwise) = transfer(&fixed, Load::File, 1000, 20).await;
     assert!(refused < 400 && otherwise > 2000, "{refused}, {otherwise}");
@@ -59,7 +60,8 @@ async fn a_store_that_throttles_is_asked_less_and_is_named() {
 
 #[tokio::test(start_paused = true)]
 async fn ranges_from_slow_connections_are_joined_in_order() {
-    let (flow, part) = (flow(true, 8 * MIB), Bytes::from(b"eleven byte".repeat(800_001)));
+    let flow = flow(true, 8 * MIB);
+    let part = Bytes::from(b"eleven byte".repeat(800_001));
     for _ in 0..8 {
         let read = |offset: u64, length: u64| {
             let range = part.slice(offset as usize..(offset + length) as usize);

@@ -94,8 +94,10 @@ impl Window {
     pub(super) fn head_start(&mut self, round_trip: Duration) {
         if let Some(largest) = self.largest {
             self.limit = largest.min(self.initial * RAMP);
-            (self.unloaded, self.handshake) = (round_trip, round_trip);
-            (self.ramp, self.headroom) = (CAREFUL_GAIN, CAREFUL_GAIN);
+            self.unloaded = round_trip;
+            self.handshake = round_trip;
+            self.ramp = CAREFUL_GAIN;
+            self.headroom = CAREFUL_GAIN;
         }
     }
 
@@ -165,11 +167,14 @@ impl Window {
             return;
         }
         self.round = Round { number: number + 1, ..Round::default() };
-        let (used, refused) = (most_in_flight as f64, refused as f64 / samples as f64);
+        let used = most_in_flight as f64;
+        let refused = refused as f64 / samples as f64;
         if refused > TOLERATED {
             let smallest = if is_throttled { SMALLEST } else { self.initial.min(self.limit) };
             self.ceiling = (used * (1.0 - refused).clamp(0.5, 0.8)).max(smallest);
-            (self.limit, self.recovery, self.is_ramping) = (self.ceiling, 0.0, false);
+            self.limit = self.ceiling;
+            self.recovery = 0.0;
+            self.is_ramping = false;
             return;
         }
         self.recovery += RECOVERY;

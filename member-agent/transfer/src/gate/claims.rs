@@ -195,7 +195,8 @@ impl Records {
         // The journal's record of another owner's claim counts only if this Storage cannot show whether that claim was
         // released.
         let directory = if matches!(stored, Stored::Unavailable) { None } else { self.directory() };
-        let (mut remembered, mut others) = (Vec::new(), Vec::new());
+        let mut remembered = Vec::new();
+        let mut others = Vec::new();
         for (kept_in, claim) in self.journal.claims_around(&journal_key(target))? {
             if self.token.is_own(&claim) {
                 remembered.push(claim);

@@ -118,8 +118,10 @@ mod tests {
         };
         let sftp = Pair { kind: StoreKind::Sftp, ..bucket };
         let side_by_side = Pair { is_nested: false, ..sftp };
-        let (plan, removal) = (Pair { intent: Intent::Plan, ..bucket }, Pair { intent: Intent::Remove, ..bucket });
-        let (keyless, silent) = (Pair { has_keys: false, ..bucket }, Pair { was_silent: true, ..bucket });
+        let plan = Pair { intent: Intent::Plan, ..bucket };
+        let removal = Pair { intent: Intent::Remove, ..bucket };
+        let keyless = Pair { has_keys: false, ..bucket };
+        let silent = Pair { was_silent: true, ..bucket };
         for (pair, probe, has_same_address, is_nested_after_links, expected) in [
             (Pair { by_name: Overlap::Yes, was_separate: true, ..bucket }, None, None, None, Overlapping),
             (Pair { by_name: Overlap::No, ..bucket }, None, None, None, Separate),

@@ -70,7 +70,8 @@ impl Chunker {
     fn cut(&mut self, data: &[u8]) -> Chunks {
         let average = self.request.average_size as usize;
         let is_last = self.request.range.start + data.len() as u64 == self.request.range.end;
-        let (mut chunks, mut used) = (Vec::new(), 0);
+        let mut chunks = Vec::new();
+        let mut used = 0;
         for cut in FastCDC::new(data, average / SPREAD, average, average * SPREAD) {
             let end = cut.offset + cut.length;
             if end == data.len() && !is_last {
@@ -88,12 +89,14 @@ impl Chunker {
 
     /// Returns the digests of the parts that end in `data`.
     fn hash_parts(&mut self, mut data: &[u8], part_size: u64) -> Vec<Digest> {
-        let (mut digests, mut at) = (Vec::new(), self.request.range.start);
+        let mut digests = Vec::new();
+        let mut at = self.request.range.start;
         while !data.is_empty() {
             let length = (part_size - at % part_size).min(data.len() as u64);
             let (of_part, rest) = data.split_at(length as usize);
             self.part.update(of_part);
-            (data, at) = (rest, at + length);
+            data = rest;
+            at += length;
             if at.is_multiple_of(part_size) || at == self.request.range.end {
                 digests.push(Digest::from_bytes(*self.part.finalize().as_bytes()));
                 self.part.reset();
@@ -105,7 +108,8 @@ impl Chunker {
 
 /// Cuts a whole range.
 pub async fn read_chunks(backend: &dyn Reader, request: &ChunkRequest) -> Result<Chunks, TransferError> {
-    let (mut all, mut chunker) = (Chunks::default(), Chunker::new(request.clone())?);
+    let mut all = Chunks::default();
+    let mut chunker = Chunker::new(request.clone())?;
     while let Some((step, next)) = chunker.step(backend).await? {
         all.append(step, request);
         chunker = next;
@@ -129,7 +133,8 @@ mod tests {
 
     #[tokio::test]
     async fn steps_leave_no_trace_in_chunks_or_parts() {
-        let (folder, mut data) = (tempfile::tempdir().unwrap(), vec![0; 15_000_001]);
+        let folder = tempfile::tempdir().unwrap();
+        let mut data = vec![0; 15_000_001];
         // Zeros follow, which have no boundaries of their own.
         blake3::Hasher::new().finalize_xof().fill(&mut data[..7 << 20]);
         std::fs::write(folder.path().join("file"), &data).unwrap();

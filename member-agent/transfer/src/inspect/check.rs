@@ -32,7 +32,8 @@ type Attempt<'a, T> = BoxFuture<'a, Result<T, TransferError>>;
 /// Checks a location that is to hold copies.
 pub fn check(location: &Location) -> BoxFuture<'_, Result<CheckReport, TransferError>> {
     Box::pin(async move {
-        let (backend, scheme) = (location.open_in_place()?, location.split()?.0);
+        let backend = location.open_in_place()?;
+        let scheme = location.split()?.0;
         let mut check = Check {
             backend: &*backend,
             directory: format!(".fluvial-check-{:016x}", rand::random::<u64>()),
@@ -101,7 +102,8 @@ impl Check<'_> {
     }
 
     fn late(&self) -> TransferError {
-        let (backend, why) = (self.backend.name().to_owned(), "the check ran out of time".to_owned());
+        let backend = self.backend.name().to_owned();
+        let why = "the check ran out of time".to_owned();
         TransferError::Unreachable { op: "check", backend, why }
     }
 
@@ -127,7 +129,10 @@ impl Check<'_> {
     }
 
     async fn run(&mut self) {
-        let (backend, file, path, plain) = (self.backend, self.file, self.path("file"), Attributes::default());
+        let backend = self.backend;
+        let file = self.file;
+        let path = self.path("file");
+        let plain = Attributes::default();
         self.attempt(Call::List, None, or_missing(backend.probe(Access::Read))).await;
         for directory in [RelativePath::root(), self.path("")] {
             self.attempt(Call::Write, None, backend.make_directory(&directory, false)).await;
@@ -175,7 +180,9 @@ impl Check<'_> {
     /// Checks metadata and tags. If a store refuses tags, the backend writes the object without them and reports that
     /// afterwards.
     async fn attributes(&mut self) -> Option<()> {
-        let (backend, file, path) = (self.backend, self.file, self.path("tagged"));
+        let backend = self.backend;
+        let file = self.file;
+        let path = self.path("tagged");
         let pairs = || [("check".to_owned(), "1".to_owned())].into();
         let sent = Attributes {
             content_type: Some("text/plain".to_owned()),
@@ -209,7 +216,9 @@ impl Check<'_> {
     /// Checks a multipart upload with one part. If the upload cannot be aborted it is completed, because the resulting
     /// file may be deletable.
     async fn upload(&mut self, name: &str, aborts: bool) -> Option<()> {
-        let (backend, file, path) = (self.backend, self.file, self.path(name));
+        let backend = self.backend;
+        let file = self.file;
+        let path = self.path(name);
         let id = self.attempt(Call::UploadParts, None, backend.begin(&path, &file, &Attributes::default())).await?;
         self.uploads.push((path.clone(), id.clone()));
         let receipt = self.attempt(Call::UploadParts, None, backend.put_part(&path, &id, 0, 0, DATA)).await?;
@@ -228,7 +237,9 @@ impl Check<'_> {
         if [Call::ResumeUpload, Call::AbortUpload].map(|call| self.outcome(call).0) != [Outcome::Ok; 2] {
             return None;
         }
-        let (backend, file, path) = (self.backend, self.file, self.path("lost"));
+        let backend = self.backend;
+        let file = self.file;
+        let path = self.path("lost");
         let id = self.attempt(Call::FindUploads, None, backend.begin(&path, &file, &Attributes::default())).await?;
         self.uploads.push((path.clone(), id.clone()));
         self.attempt(Call::FindUploads, None, backend.abort(&path, UNRECORDED_UPLOAD)).await?;
@@ -240,8 +251,12 @@ impl Check<'_> {
 
     /// Removes what the check has written. Returns what could not be removed.
     async fn clean_up(&mut self) -> Vec<String> {
-        let (backend, deadline, mut left) = (self.backend, Instant::now() + CLEANUP_TIMEOUT, Vec::new());
-        let (files, uploads, directory) = (self.written.clone(), self.uploads.clone(), self.path(""));
+        let backend = self.backend;
+        let deadline = Instant::now() + CLEANUP_TIMEOUT;
+        let mut left = Vec::new();
+        let files = self.written.clone();
+        let uploads = self.uploads.clone();
+        let directory = self.path("");
         let mut attempts: Vec<(Call, String, Attempt<'_, ()>)> = Vec::new();
         for path in &files {
             attempts.push((Call::Delete, path.to_string(), backend.remove(path)));

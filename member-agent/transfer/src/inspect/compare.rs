@@ -57,7 +57,9 @@ pub async fn compare_sources(
     // First judge what the listing alone can show. The remaining files go to `unsure`, which is on disk because there
     // may be millions.
     let details: Vec<Detail> = mounts.iter().map(|mount| mount.backend.source_detail()).collect();
-    let (listed, store, file) = (listing.clone(), blocks.clone(), scratch.path().join("unsure"));
+    let listed = listing.clone();
+    let store = blocks.clone();
+    let file = scratch.path().join("unsure");
     let (mut changes, unsure) = blocking(move || {
         let unsure = Listing::create(&file)?;
         let mut changes = by_listing(&listed, &details, &baseline, &store, &unsure)?;
@@ -113,7 +115,9 @@ fn by_listing(
     blocks: &BlockStore,
     unsure: &Listing,
 ) -> Result<Changes, TransferError> {
-    let (mut changes, mut added, mut page) = (Changes::default(), 0, Vec::new());
+    let mut changes = Changes::default();
+    let mut added = 0;
+    let mut page = Vec::new();
     let mut new = |row: Listed| match row.entry {
         Entry::Directory { .. } => Ok(()),
         _ if raw_keys::is_raw(&row.path) => Ok(()),
@@ -132,7 +136,8 @@ fn by_listing(
             continue;
         };
         let done = baseline.copied_by.as_ref().map(|(journal, job)| journal.done_file(job, &path)).transpose()?;
-        let (detail, expected) = (details[row.mount], Listed { entry, ..row.clone() });
+        let detail = details[row.mount];
+        let expected = Listed { entry, ..row.clone() };
         let has_revision = |tag: &Tag| !tag.0.is_empty() && *tag == row.revision(detail);
         if done
             .flatten()
@@ -175,7 +180,8 @@ pub(super) fn is_unlisted(listing: &Listing, path: &RelativePath) -> Result<bool
 
 /// Whether the source's file or link has the contents of `expected`.
 async fn has_contents(mount: &OpenMount, expected: &Listed) -> Result<bool, TransferError> {
-    let (backend, path) = (&*mount.backend, mount.below(&expected.path));
+    let backend = &*mount.backend;
+    let path = mount.below(&expected.path);
     match &expected.entry {
         Entry::File(file) => digest::has_contents(backend, &path, &expected.tag, file).await,
         link => Ok(backend.describe(&path).await?.entry == *link),

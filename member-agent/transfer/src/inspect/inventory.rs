@@ -103,7 +103,9 @@ fn references(node: &Node) -> Vec<BlockRef> {
 
 /// Checks that the manifests are complete and well formed, and returns their totals. It blocks the thread.
 pub fn check_manifests(roots: &[Root], blocks: &BlockStore) -> Result<Vec<Totals>, String> {
-    let (get, mut totals, mut said) = (blocks.getter(), HashMap::new(), HashSet::new());
+    let get = blocks.getter();
+    let mut totals = HashMap::new();
+    let mut said = HashSet::new();
     let mut waiting: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     let mut entries: u64 = 0;
     while let Some(hash) = waiting.pop() {
@@ -152,9 +154,10 @@ pub async fn compare(
     kept: &[Root],
     blocks: &BlockStore,
 ) -> Result<Findings, TransferError> {
-    let (scratch, backend) = (blocks.scratch()?, below(storage, path).open_in_place()?);
-    let (file, mount) =
-        (scratch.path().join("copy"), OpenMount { path: RelativePath::root(), backend: backend.clone() });
+    let scratch = blocks.scratch()?;
+    let backend = below(storage, path).open_in_place()?;
+    let file = scratch.path().join("copy");
+    let mount = OpenMount { path: RelativePath::root(), backend: backend.clone() };
     let listing = match Listing::of(&file, &[mount], Detail::Tags).await {
         Err(TransferError::NotFound { .. }) => Listing::create(&file)?,
         listing => listing?,

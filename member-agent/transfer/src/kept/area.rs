@@ -157,7 +157,8 @@ impl Area {
             && self.verified(&*self.backend, &name, &File { digest: Some(digest), ..wanted.file }).await?.is_none()
         {
             self.backend.remove(&name).await?;
-            let (backend, path) = (self.backend.name().to_owned(), found.path.to_string());
+            let backend = self.backend.name().to_owned();
+            let path = found.path.to_string();
             return Err(TransferError::DigestMismatch { backend, path });
         }
         self.backend.sync(&[name]).await
@@ -178,7 +179,8 @@ impl Area {
         found: &Found,
         (name, digest): (RelativePath, Digest),
     ) -> Result<Written, TransferError> {
-        let (to, Found { path, tag, entry }) = (&self.backend, found);
+        let to = &self.backend;
+        let Found { path, tag, entry } = found;
         let changed = || TransferError::Changed { backend: from.name().to_owned(), path: path.to_string() };
         let Entry::File(file) = *entry else { return Err(changed()) };
         let file = File { digest: Some(digest), ..file };

@@ -132,7 +132,8 @@ impl Index {
     pub(super) fn needed_at(&self, path: &RelativePath) -> Result<Needed, TransferError> {
         self.tables.with("look up kept files", |connection| {
             let mut statement = connection.prepare_cached("SELECT digest, is_digest FROM needed WHERE path = ?1")?;
-            let (mut rows, mut needed) = (statement.query([path.as_str()])?, Needed::default());
+            let mut rows = statement.query([path.as_str()])?;
+            let mut needed = Needed::default();
             while let Some(row) = rows.next()? {
                 needed.add(Digest::from_bytes(row.get(0)?), row.get(1)?);
             }

@@ -71,7 +71,8 @@ impl Keeper {
     /// Indexes the manifests on first use. A pass that replaces only a few files never needs the index.
     pub(super) async fn index_versions(&self) -> Result<(), TransferError> {
         let add = || {
-            let (index, roots) = (self.index.clone(), self.roots.clone());
+            let index = self.index.clone();
+            let roots = self.roots.clone();
             blocking(move || index.add_versions(&roots))
         };
         self.indexed.get_or_try_init(add).await.copied()
@@ -133,7 +134,9 @@ impl Keeper {
         method: Method,
     ) -> Result<(), TransferError> {
         let mut needed = if self.lookups.fetch_add(self.roots.len(), Ordering::Relaxed) < MAX_LOOKUPS {
-            let (index, roots, path) = (self.index.clone(), self.roots.clone(), path.clone());
+            let index = self.index.clone();
+            let roots = self.roots.clone();
+            let path = path.clone();
             blocking(move || index.look_up(&roots, &path)).await?
         } else {
             self.index_versions().await?;

@@ -48,7 +48,8 @@ pub fn maintain<'a>(
 /// Removes the area's files that no kept version has. A needed file stays even if the copy should have it too, because
 /// nobody has verified the copy's file.
 async fn collect_garbage(keeper: &Keeper) -> Result<(), TransferError> {
-    let (stored, area) = (keeper.list().await?, &keeper.area.backend);
+    let stored = keeper.list().await?;
+    let area = &keeper.area.backend;
     let mut page = stored.page(None)?;
     while let Some(last) = page.last().map(|row| row.path.clone()) {
         keeper.index_versions().await?;

@@ -139,7 +139,9 @@ impl KeptVersion {
         let look_up = async {
             let mut fetched = None;
             loop {
-                let (root, at, get) = (self.root, path.clone(), self.blocks.getter());
+                let root = self.root;
+                let at = path.clone();
+                let get = self.blocks.getter();
                 match blocking(move || Ok(lookup(root, &at, &get))).await? {
                     Err(ReadError::Missing { block }) if fetched.replace(block) != Some(block) => {
                         self.fetcher.block(block).await?;
@@ -186,7 +188,8 @@ impl KeptVersion {
     }
 
     async fn digest_of(&self, place: &dyn Reader, Found { path, tag, entry }: &Found) -> Result<Digest, TransferError> {
-        let (key, size) = ((path.clone(), tag.clone()), entry.totals().bytes);
+        let key = (path.clone(), tag.clone());
+        let size = entry.totals().bytes;
         let hasher = self.hashers.get_or_insert_with(&key, || Ok::<_, TransferError>(Arc::default()))?;
         loop {
             let mut hasher = hasher.clone().lock_owned().await;

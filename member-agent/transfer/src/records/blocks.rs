@@ -255,7 +255,8 @@ struct Visited {
 
 /// Finds all blocks of the versions with these roots.
 fn visit(roots: &[Root], get: impl Fn(&BlockHash) -> Option<Bytes>) -> Visited {
-    let (mut found, mut is_whole) = (HashSet::new(), true);
+    let mut found = HashSet::new();
+    let mut is_whole = true;
     let mut unvisited: Vec<BlockHash> = roots.iter().map(|root| root.block()).collect();
     while let Some(hash) = unvisited.pop() {
         if found.insert(hash) {
@@ -337,7 +338,8 @@ mod tests {
             store.database.for_each(|hash, _| all.push(hash)).unwrap();
             store.database.touch(&all, SystemTime::now() - 4 * WEEK).unwrap();
         };
-        let (old, current) = (version(&["old/a", "shared/b"]), version(&["new/c", "shared/b"]));
+        let old = version(&["old/a", "shared/b"]);
+        let current = version(&["new/c", "shared/b"]);
         let scanned_again = version(&["d/e"]);
         a_month_passes();
         version(&["d/e"]);

@@ -128,7 +128,8 @@ impl Entry<'_> {
     /// Writes one object. Only the agent may read it, because it names files that their directories may hide from other
     /// users.
     async fn put(&self, part: Option<u32>, object: &Object) -> Result<(), TransferError> {
-        let (path, data) = (self.path(part)?, object.encode());
+        let path = self.path(part)?;
+        let data = object.encode();
         let mtime_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();
         let file = File { size: data.len() as u64, mtime_ns, mode: 0o600, digest: None };
         match self.backend.put(&path, &file, &Attributes::default(), data.clone()).await {
@@ -141,7 +142,8 @@ impl Entry<'_> {
 
     /// Reads an object, and stores its blocks. The inner error says how it is damaged.
     async fn get(&self, part: Option<u32>, blocks: &BlockStore) -> Result<Result<Object, String>, TransferError> {
-        let (path, blocks) = (self.path(part)?, blocks.clone());
+        let path = self.path(part)?;
+        let blocks = blocks.clone();
         let (_, data) = self.backend.fetch(&path, MAX_OBJECT_BYTES).await?;
         blocking(move || {
             let object = Object::decode(&data).map_err(|why| format!("{path} {why}"));
@@ -184,10 +186,13 @@ pub(crate) async fn write(
     blocks: &BlockStore,
     fetch: Fetch<'_>,
 ) -> Result<(), TransferError> {
-    let (backend, series) = (storage.open_in_place()?, Series::new(claim, update.series));
+    let backend = storage.open_in_place()?;
+    let series = Series::new(claim, update.series);
     let entry =
         Entry { backend: &*backend, name: format!("{}/{series}/{}", directory(&key(&claim.path)), update.number) };
-    let (mut object, mut bytes, mut parts) = (Object::default(), 0, 0);
+    let mut object = Object::default();
+    let mut bytes = 0;
+    let mut parts = 0;
     // The new trees and the copy's earlier one are opened level by level, and only where they differ.
     let mut known: HashSet<BlockHash> = update.written_roots.iter().map(|root| root.block()).collect();
     let mut old = Vec::from_iter(update.written_roots.first().map(|root| root.block()));
@@ -205,7 +210,8 @@ pub(crate) async fn write(
             object.blocks.push(block);
             if bytes >= PART_BYTES {
                 entry.put(Some(parts), &std::mem::take(&mut object)).await?;
-                (bytes, parts) = (0, parts + 1);
+                bytes = 0;
+                parts += 1;
             }
         }
         // If an earlier block is gone from this machine, the entry only becomes larger than necessary.
@@ -310,7 +316,8 @@ pub async fn read(
     series: &Series,
     blocks: &BlockStore,
 ) -> Result<Stored, TransferError> {
-    let (backend, mut stored) = (storage.open_in_place()?, Stored::default());
+    let backend = storage.open_in_place()?;
+    let mut stored = Stored::default();
     for number in 0..MAX_ENTRIES {
         match (Entry { backend: &*backend, name: format!("{}/{series}/{number}", directory(key)) }).read(blocks).await?
         {
@@ -353,7 +360,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [blocks, read_blocks] = ["blocks", "read"].map(|name| BlockStore::open(folder.path().join(name)).unwrap());
         let storage = Location::new(format!("file://{}/st", folder.path().display()));
-        let (claim, fetched) = (Claim { path: "d".into(), ..Claim::default() }, AtomicUsize::new(0));
+        let claim = Claim { path: "d".into(), ..Claim::default() };
+        let fetched = AtomicUsize::new(0);
         let fetch = |hash: BlockHash| {
             fetched.fetch_add(1, Ordering::Relaxed);
             std::future::ready(blocks.get(&hash).map(Option::unwrap)).boxed()
@@ -371,7 +379,8 @@ mod tests {
         write(&storage, &claim, &update(5, 1, &[second, first], &[first]), &blocks, &fetch).await.unwrap();
         assert!(fetched.load(Ordering::Relaxed) <= 4, "{fetched:?} blocks for one changed file");
 
-        let (series, all) = (Series::new(&claim, 5), folder.path().join("st").join(directory(&key("d"))));
+        let series = Series::new(&claim, 5);
+        let all = folder.path().join("st").join(directory(&key("d")));
         let stored = read(&storage, &key("d"), &series, &read_blocks).await.unwrap();
         assert_eq!((stored.text.as_deref(), stored.damage), (Some("1"), None));
         for root in [first, second] {

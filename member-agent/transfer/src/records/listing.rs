@@ -385,7 +385,8 @@ impl Listing {
 
     /// Stores a batch of entries, and what the backend has skipped so far. Returns the rows that it has written.
     async fn store(self, mount: &OpenMount, number: usize, batch: Vec<Found>) -> Result<Vec<Listed>, TransferError> {
-        let (skipped, mount) = (mount.backend.take_skipped(), mount.path.clone());
+        let skipped = mount.backend.take_skipped();
+        let mount = mount.path.clone();
         blocking(move || {
             for file in skipped {
                 let path = match raw_keys::mounted(&mount, &file.path) {

@@ -58,7 +58,8 @@ impl Copied {
                 && done.source_tag == revision
                 && matches!(done.entry, Entry::File(_))
             {
-                (row.entry, row.tag) = (done.entry.without_digest(), revision);
+                row.entry = done.entry.without_digest();
+                row.tag = revision;
                 break;
             }
         }
@@ -77,7 +78,8 @@ mod tests {
     #[test]
     fn only_a_record_of_the_listed_revision_counts() {
         let file = |mtime_ns, mode| Entry::File(File { size: 1, mtime_ns, mode, digest: None });
-        let (path, tag) = (RelativePath::parse("a").unwrap(), Tag("etag-1".into()));
+        let path = RelativePath::parse("a").unwrap();
+        let tag = Tag("etag-1".into());
         let listed = |uploaded| Listed { path: path.clone(), entry: file(uploaded, 0o644), tag: tag.clone(), mount: 0 };
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path().join("journal")).unwrap();

@@ -46,7 +46,8 @@ impl Scanner<'_> {
         if tables.is_empty() {
             return Ok(());
         }
-        let (listing, previous) = (described.clone(), self.previous.clone());
+        let listing = described.clone();
+        let previous = self.previous.clone();
         let (tables, changed) =
             blocking(move || changed(&tables, &listing, previous.as_ref()).map(|it| (tables, it))).await?;
         if changed.is_empty() {
@@ -63,7 +64,8 @@ impl Scanner<'_> {
                 break;
             }
         }
-        let (added, described) = (self.describe_all(missing.rows, true).await?, described.clone());
+        let added = self.describe_all(missing.rows, true).await?;
+        let described = described.clone();
         blocking(move || {
             described.add_report_of(&added)?;
             for_rows_below(&added, &[RelativePath::root()], |row| {
@@ -102,7 +104,8 @@ impl Missing {
     /// Adds the missing data files of a later listing, and also its commits if `takes_commits` is set. Returns whether
     /// a commit was added.
     fn add(&self, fresh: &Listing, takes_commits: bool) -> Result<bool, TransferError> {
-        let (mut has_commits, mut page) = (false, Vec::new());
+        let mut has_commits = false;
+        let mut page = Vec::new();
         for_rows_below(fresh, &self.changed, |row| {
             if self.described.get(&row.path)?.is_some() {
                 return Ok(());

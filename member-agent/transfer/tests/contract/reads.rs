@@ -59,7 +59,8 @@ pub async fn reads(location: &Location, missing: &Location, files: &BTreeMap<Rel
         assert_eq!((&entry, &whole[..]), (&found.entry, &data[..]));
     }
     // Ranges, including at and past the end.
-    let (large, data) = (path("large"), &files[&path("large")]);
+    let large = path("large");
+    let data = &files[&path("large")];
     let tag = Some(&all[&large].tag);
     if ranges {
         for (offset, length) in [(1 << 20, 1000), (data.len() as u64 - 3, 100), (0, 5)] {

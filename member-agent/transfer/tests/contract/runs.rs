@@ -55,7 +55,8 @@ fn every_backend_has_a_run() {
 /// The whole contract. `at` gives the location of a directory. A backend that cannot be written must have the files of
 /// [`make`] in `set`; any other must accept the name `odd`.
 async fn meets_contract(row: &Backend, at: impl Fn(&str) -> Location, odd: &str) {
-    let (bench, set) = (Bench::new(), at("set"));
+    let bench = Bench::new();
+    let set = at("set");
     assert!(set.uri.starts_with(&format!("{}://", row.scheme)), "{}", set.uri);
     assert_eq!(set.open_reader().unwrap().capabilities(), row.capabilities);
     let files = make(&bench.path("set"));
@@ -129,7 +130,8 @@ async fn on_openssh(row: &Backend) {
 }
 
 async fn on_hub(row: &Backend) {
-    let (hub, bench) = (Hub::start("org/model"), Bench::new());
+    let hub = Hub::start("org/model");
+    let bench = Bench::new();
     let files: Vec<_> =
         make(&bench.path("set")).into_iter().map(|(path, data)| (format!("set/{path}"), data)).collect();
     hub.commit("main", files.iter().map(|(path, data)| (path.as_str(), data.as_slice())));
@@ -151,7 +153,8 @@ async fn on_hdfs(row: &Backend) {
 }
 
 async fn on_web_server(row: &Backend) {
-    let (bench, capabilities) = (Bench::new(), ServerCapabilities { etags: true, ranges: true });
+    let bench = Bench::new();
+    let capabilities = ServerCapabilities { etags: true, ranges: true };
     make(&bench.path("set"));
     let top = match row.scheme {
         "https" => serve_tls(&bench.path(""), capabilities),

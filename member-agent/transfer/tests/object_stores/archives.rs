@@ -13,8 +13,8 @@ use crate::support::recorded::{Answer, Request, serve};
 
 /// The whole bucket of a server that gives these answers.
 fn bucket(scheme: &str, answer: impl Fn(&Request) -> Answer + Send + Sync + 'static) -> Location {
-    let (port, mut location) =
-        (serve(answer, |answer, request| answer(request)), Location::new(format!("{scheme}://bucket")));
+    let port = serve(answer, |answer, request| answer(request));
+    let mut location = Location::new(format!("{scheme}://bucket"));
     location.options.insert("endpoint".into(), format!("http://127.0.0.1:{port}"));
     location.options.extend((scheme == "oss").then(|| ("addressing_style".into(), "path".into())));
     location
@@ -36,7 +36,8 @@ async fn a_restore_is_requested_once_and_as_its_archive_takes_it() {
         ("oss", "x-oss-storage-class", "ColdArchive", Bulk, cold("Bulk")),
         ("oss", "x-oss-storage-class", "DeepColdArchive", Bulk, cold("Standard")),
     ] {
-        let (bodies, ongoing) = (Arc::new(Mutex::new(Vec::new())), Mutex::new(vec![Some(false), Some(true), None]));
+        let bodies = Arc::new(Mutex::new(Vec::new()));
+        let ongoing = Mutex::new(vec![Some(false), Some(true), None]);
         let posted = bodies.clone();
         let location = bucket(scheme, move |request| {
             if request.method == "POST" && request.parameter("restore").is_some() {
@@ -46,7 +47,8 @@ async fn a_restore_is_requested_once_and_as_its_archive_takes_it() {
                     .push(String::from_utf8_lossy(&request.body).split_once('>').unwrap().1.to_owned());
                 return Answer::new("202 Accepted", "");
             }
-            let (object, name) = (ok("").with(header, class), format!("{}restore", &header[..6]));
+            let object = ok("").with(header, class);
+            let name = format!("{}restore", &header[..6]);
             match ongoing.lock().unwrap().pop().flatten() {
                 Some(is) => object.with(&name, format!("ongoing-request=\"{is}\"")),
                 None => object,
@@ -94,7 +96,9 @@ async fn files_get_the_storage_class_and_records_stay_readable() {
             ok(&body).with("etag", has.to_string())
         });
         location.options.insert("storage_class".into(), class.into());
-        let (backend, none, is_readable) = (location.open().unwrap(), Attributes::default(), scheme == "gs");
+        let backend = location.open().unwrap();
+        let none = Attributes::default();
+        let is_readable = scheme == "gs";
         for (name, has) in [("a", true), (".fluvial-versions/a", is_readable)] {
             assert_eq!(backend.put(&path(name), &file(1), &none, "1".into()).await.unwrap().tag.0, format!("{has}-1"));
             assert_eq!(backend.begin(&path(name), &file(1), &none).await.unwrap(), has.to_string());

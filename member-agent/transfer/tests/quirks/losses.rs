@@ -49,8 +49,10 @@ async fn headers_and_times_that_are_not_copied_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_accepts_tags_and_keeps_none_is_found_out() {
-    let (minio, tags) = (Minio::start(), [("team".to_owned(), "ml".to_owned())].into());
-    let (source, tagged) = (minio.location("source"), Attributes { tags, ..Attributes::default() });
+    let minio = Minio::start();
+    let tags = [("team".to_owned(), "ml".to_owned())].into();
+    let source = minio.location("source");
+    let tagged = Attributes { tags, ..Attributes::default() };
     for name in ["a", "b"] {
         source.open_in_place().unwrap().put(&path(name), &file(1), &tagged, "1".into()).await.unwrap();
     }
@@ -69,7 +71,8 @@ async fn a_store_that_accepts_tags_and_keeps_none_is_found_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_that_would_have_to_be_read_back_gets_no_file() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     write(&bench.path("source"), "a", b"1", 0o644, 1);
     let without_checksums = editing(&minio, "", &["x-amz-checksum"]);
     let mut target = minio.location_at(without_checksums.port, "cold");
@@ -86,7 +89,8 @@ async fn an_archive_that_would_have_to_be_read_back_gets_no_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archived_blob_at_the_target_fails_only_its_file() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     for name in ["archived", "other"] {
         write(&bench.path("source"), name, b"1", 0o644, 1);
     }
@@ -105,7 +109,8 @@ async fn an_archived_blob_at_the_target_fails_only_its_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_counts_the_bytes_with_a_retrieval_fee() {
-    let (minio, bench) = (Minio::start(), Bench::new());
+    let minio = Minio::start();
+    let bench = Bench::new();
     let listing = Proxy::start(minio.port, |_| {
         let object = |class| {
             format!(

@@ -157,7 +157,8 @@ async fn requester_pays_on_gcs_bills_the_named_project() {
 async fn azure_accepts_the_signature_of_metadata_with_underscores_and_digits() {
     let azurite = azurite::Azurite::start();
     let metadata = ["file", "file1", "file_name", "files"].map(|name| (name.to_owned(), "v".to_owned())).into();
-    let (backend, sent) = (azurite.location("x").open().unwrap(), Attributes { metadata, ..Attributes::default() });
+    let backend = azurite.location("x").open().unwrap();
+    let sent = Attributes { metadata, ..Attributes::default() };
     backend.put(&path("a"), &file(1), &sent, "1".into()).await.unwrap();
     assert_eq!(backend.attributes(&path("a")).await.unwrap(), sent);
 }

@@ -120,11 +120,13 @@ fn error(status: u16, code: &str) -> Response {
 }
 
 fn contents(data: &[u8], etag: &str, range: Option<&str>) -> Response {
-    let (etag, size) = (format!("etag: \"{etag}\"\r\n"), data.len());
+    let etag = format!("etag: \"{etag}\"\r\n");
+    let size = data.len();
     let Some((from, to)) = range.and_then(|range| range.split_once('-')) else {
         return Response(200, etag, data.to_vec());
     };
-    let (from, end) = (from.parse().unwrap(), size.min(to.parse::<usize>().unwrap() + 1));
+    let from = from.parse().unwrap();
+    let end = size.min(to.parse::<usize>().unwrap() + 1);
     if from >= size {
         return Response(416, format!("content-range: bytes */{size}\r\n"), Vec::new());
     }
@@ -184,7 +186,8 @@ impl State {
 
     fn tree(&self, files: &Files, directory: &str, path: &str, query: &str) -> Response {
         let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
-        let (is_recursive, mut entries) = (query.contains("recursive=true"), BTreeMap::<&str, Value>::new());
+        let is_recursive = query.contains("recursive=true");
+        let mut entries = BTreeMap::<&str, Value>::new();
         for (name, (id, data)) in files.iter().filter(|(name, _)| name.starts_with(&prefix)) {
             for (at, _) in name.match_indices('/').filter(|(at, _)| *at > prefix.len()) {
                 entries.insert(&name[..at], json!({ "type": "directory", "path": name[..at], "oid": "d", "size": 0 }));
@@ -200,7 +203,8 @@ impl State {
             return error(404, "EntryNotFound");
         }
         let start = query.split_once("cursor=").map_or(0, |(_, cursor)| cursor.parse().unwrap());
-        let (host, next) = (&self.urls[usize::from(self.pages_elsewhere)], start + PAGE);
+        let host = &self.urls[usize::from(self.pages_elsewhere)];
+        let next = start + PAGE;
         let link = format!("link: <{host}{path}?recursive={is_recursive}&cursor={next}>; rel=\"next\"\r\n");
         let page: Vec<_> = entries.values().skip(start).take(PAGE).collect();
         Response(200, if next < entries.len() { link } else { String::new() }, json!(page).to_string().into())

@@ -342,7 +342,8 @@ pub fn describe(root: &Path) -> BTreeMap<PathBuf, String> {
 
 /// Asserts that two trees are equal, naming what differs.
 pub fn assert_same(expected: &Path, found: &Path) {
-    let (expected, found) = (describe(expected), describe(found));
+    let expected = describe(expected);
+    let found = describe(found);
     for path in expected.keys().chain(found.keys()) {
         assert_eq!(expected.get(path), found.get(path), "{}", path.display());
     }

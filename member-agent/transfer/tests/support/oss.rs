@@ -201,7 +201,8 @@ fn answer(contents: &Mutex<Contents>, request: &Request) -> Answer {
     if let Some(answer) = contents.in_parts(&IN_PARTS, key, request) {
         return answer;
     }
-    let (upload, number) = (request.parameter("uploadId"), request.parameter("partNumber"));
+    let upload = request.parameter("uploadId");
+    let number = request.parameter("partNumber");
     match (request.method.as_str(), upload, number) {
         ("GET", ..) if key.is_empty() && request.parameter("list-type") == Some("2") => list(&contents, request),
         ("PUT", None, None) if request.headers.contains_key("x-oss-copy-source") => copy(&mut contents, key, request),
@@ -242,9 +243,11 @@ fn copy(contents: &mut Contents, key: &str, request: &Request) -> Answer {
     if !["", source.etag.as_str()].contains(&request.header("x-oss-copy-source-if-match").trim_matches('"')) {
         return error("412 Precondition Failed", "PreconditionFailed");
     }
-    let (given, mut metadata) = (request.metadata(METADATA), source.metadata);
+    let given = request.metadata(METADATA);
+    let mut metadata = source.metadata;
     if request.header("x-oss-metadata-directive") == "REPLACE" {
-        (metadata.user, metadata.content) = (given.user, given.content);
+        metadata.user = given.user;
+        metadata.content = given.content;
     }
     if request.header("x-oss-tagging-directive") == "Replace" {
         metadata.tags = given.tags;

@@ -80,11 +80,13 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let asked = Arc::new(Mutex::new(Vec::new()));
-        let (given, rule) = (asked.clone(), Arc::new(rule));
+        let given = asked.clone();
+        let rule = Arc::new(rule);
         // Ends with the process of the test.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let (asked, rule) = (given.clone(), rule.clone());
+                let asked = given.clone();
+                let rule = rule.clone();
                 std::thread::spawn(move || pass(client, store, &asked, &*rule));
             }
         });

@@ -62,7 +62,8 @@ impl Request {
     pub fn range(&self, length: usize) -> Result<Option<Range<usize>>, ()> {
         let Some(range) = self.header("range").strip_prefix("bytes=") else { return Ok(None) };
         let (from, to) = range.split_once('-').unwrap();
-        let (from, to): (usize, usize) = (from.parse().unwrap(), to.parse().unwrap());
+        let from: usize = from.parse().unwrap();
+        let to: usize = to.parse().unwrap();
         if from >= length { Err(()) } else { Ok(Some(from..(to + 1).min(length))) }
     }
 }
@@ -243,7 +244,8 @@ impl Contents {
     /// Handles a multipart request or one with a wrong checksum, and returns `None` for any other.
     pub fn in_parts(&mut self, store: &MultipartDialect, key: &str, request: &Request) -> Option<Answer> {
         let no_upload = || (store.error)("404 Not Found", "NoSuchUpload");
-        let (upload, number) = (request.parameter("uploadId"), request.parameter("partNumber"));
+        let upload = request.parameter("uploadId");
+        let number = request.parameter("partNumber");
         let known = upload.and_then(|id| self.uploads.get(id));
         let key_sha256 = request.header("x-goog-encryption-key-sha256");
         let answer = match (request.method.as_str(), upload, number) {
@@ -341,7 +343,8 @@ fn read(reader: &mut BufReader<TcpStream>) -> Option<Request> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
     let mut words = line.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?.to_owned());
+    let method = words.next()?.to_owned();
+    let target = words.next()?.to_owned();
     let mut headers = BTreeMap::new();
     loop {
         let mut line = String::new();

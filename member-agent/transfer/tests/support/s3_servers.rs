@@ -39,7 +39,9 @@ impl S3Server {
     }
 
     pub fn garage() -> Self {
-        let (data, (port, _s3), (rpc, _rpc)) = (tempfile::tempdir().unwrap(), reserve_port(), reserve_port());
+        let data = tempfile::tempdir().unwrap();
+        let (port, _s3) = reserve_port();
+        let (rpc, _rpc) = reserve_port();
         let config = format!(
             "metadata_dir = 'meta'
             data_dir = 'data'
@@ -78,7 +80,8 @@ impl S3Server {
     fn with_bucket(self) -> Self {
         let options =
             "-sSf -m 30 --noproxy * -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -H x-amz-content-sha256:UNSIGNED-PAYLOAD";
-        let (user, url) = (format!("{KEY_ID}:{SECRET}"), format!("http://127.0.0.1:{}/{BUCKET}", self.port));
+        let user = format!("{KEY_ID}:{SECRET}");
+        let url = format!("http://127.0.0.1:{}/{BUCKET}", self.port);
         self.until_success(Command::new("curl").args(options.split(' ')).args(["-u", &user, &url]));
         self
     }

@@ -62,7 +62,9 @@ impl Sshd {
             folder: tempfile::tempdir().unwrap(),
             context: TransferContext::default(),
         };
-        let (folder, line, (uid, gid)) = (server.folder.path().to_owned(), server.line.clone(), account());
+        let folder = server.folder.path().to_owned();
+        let line = server.line.clone();
+        let (uid, gid) = account();
         // The test bed may be closed to that user.
         output(
             Command::new("cp").arg("-r").arg(program.canonicalize().unwrap().parent().unwrap()).arg(folder.join("bin")),
@@ -84,7 +86,8 @@ impl Sshd {
         server.give_to_user(&folder);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten().take_while(|_| !line.has_ended.load(SeqCst)) {
-                let (folder, line) = (folder.clone(), line.clone());
+                let folder = folder.clone();
+                let line = line.clone();
                 std::thread::spawn(move || serve(&stream, &folder, &line));
             }
         });
@@ -172,7 +175,8 @@ fn serve(stream: &TcpStream, folder: &Path, line: &Line) {
         .stderr(Stdio::null())
         .spawn();
     let mut sshd = started.expect("sshd should start");
-    let (input, output) = (sshd.stdin.take().unwrap(), sshd.stdout.take().unwrap());
+    let input = sshd.stdin.take().unwrap();
+    let output = sshd.stdout.take().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| pump(stream, input, stream, line));
         pump(output, stream, stream, line);
@@ -181,7 +185,8 @@ fn serve(stream: &TcpStream, folder: &Path, line: &Line) {
 }
 
 fn pump(mut from: impl Read, mut to: impl Write, stream: &TcpStream, line: &Line) {
-    let (mut buffer, mut total) = (vec![0; 64 << 10], 0);
+    let mut buffer = vec![0; 64 << 10];
+    let mut total = 0;
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         total += count as u64;
         let is_cut = (1..total).contains(&line.cut_after.load(SeqCst))

@@ -101,7 +101,8 @@ impl Tokens {
 
     fn answer(&self, asked: &Asked) -> Option<String> {
         let get = |name: &str| asked.get(name).map_or("", String::as_str);
-        let (end, keys) = (jiff::Timestamp::now() + self.life, self.state().keys.clone());
+        let end = jiff::Timestamp::now() + self.life;
+        let keys = self.state().keys.clone();
         let (id, secret) = keys.clone().unwrap_or(("ASIAISSUED".to_owned(), "hidden-key".to_owned()));
         let session = |service| {
             let token = self.issue(service);
@@ -201,7 +202,8 @@ fn read(client: &TcpStream) -> Option<Asked> {
     let mut reader = BufReader::new(client);
     let head: Vec<_> = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let mut words = head.first()?.split(' ');
-    let (method, target) = (words.next()?, words.next()?);
+    let method = words.next()?;
+    let target = words.next()?;
     let headers = head[1..].iter().filter_map(|line| line.split_once(": "));
     let mut asked: Asked = headers.map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned())).collect();
     let mut body = String::new();

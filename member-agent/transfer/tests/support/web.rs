@@ -82,7 +82,8 @@ fn answer(mut stream: impl Read + Write, folder: &Path, capabilities: ServerCapa
         Some(line.split_once(": ")?.1.to_owned())
     };
     let mut words = first.split(' ');
-    let (method, target) = (words.next()?, decoded(words.next()?));
+    let method = words.next()?;
+    let target = decoded(words.next()?);
     let path: PathBuf = folder.join(target.trim_start_matches('/'));
     let mut status = "200 OK".to_owned();
     let mut head = Vec::new();
@@ -117,7 +118,8 @@ fn answer(mut stream: impl Read + Write, folder: &Path, capabilities: ServerCapa
             if capabilities.ranges && header("if-match").is_some_and(|wanted| wanted != etag) {
                 status = "412 Precondition Failed".to_owned();
             } else if let Some((from, to)) = range {
-                let (from, to): (usize, usize) = (from.parse().ok()?, to.parse().ok()?);
+                let from: usize = from.parse().ok()?;
+                let to: usize = to.parse().ok()?;
                 if from >= data.len() {
                     status = "416 Range Not Satisfiable".to_owned();
                 } else {

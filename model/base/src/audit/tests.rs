@@ -113,7 +113,8 @@ fn removed_inserted_and_reordered_records_are_detected() {
     swapped.swap(1, 2);
     assert_eq!(verify(&swapped, None), Err(Fault::Gap { last: 1, found: 3 }));
     // After renumbering, the hashes do not match.
-    (swapped[1].sequence, swapped[2].sequence) = (2, 3);
+    swapped[1].sequence = 2;
+    swapped[2].sequence = 3;
     assert_eq!(verify(&swapped, None), Err(Fault::Broken { sequence: 2 }));
     let mut doubled = records.clone();
     doubled.insert(3, records[2].clone());
@@ -181,7 +182,8 @@ proptest! {
             };
             Record::after(&Head::START, 1, entry)
         };
-        let (one, two) = (record(&texts), record(&other));
+        let one = record(&texts);
+        let two = record(&other);
         prop_assert_eq!(texts == other, one.canonical() == two.canonical());
     }
 }

@@ -28,7 +28,8 @@ impl RepositoryPath {
         let mut revision = revision.to_owned();
         // Only these revisions may have slashes that are not encoded.
         if let ("refs", [group @ ("pr" | "convert"), name, rest @ ..]) = (revision.as_str(), below) {
-            (revision, below) = (format!("refs/{group}/{name}"), rest);
+            revision = format!("refs/{group}/{name}");
+            below = rest;
         }
         let is_segment = |part: &str| !matches!(part, "" | "." | "..");
         (id.split('/').all(is_name) && is_segment(&revision) && below.iter().copied().all(is_segment)).then(|| Self {

@@ -231,7 +231,8 @@ impl Differences {
             Some(PageEntry { item: Item::Directory { block, .. }, .. }) => Some(*block),
             _ => None,
         };
-        let (left, right) = (below(&before), below(&after));
+        let left = below(&before);
+        let right = below(&after);
         if left.map(|block| block.hash) != right.map(|block| block.hash) {
             let cursor = |side: Option<BlockRef>| side.map_or_else(Cursor::empty, |it| Cursor::new(it.hash, it.totals));
             self.open.push((path.clone(), cursor(left), cursor(right)));

@@ -21,7 +21,8 @@ pub fn resolve<G: Fn(&BlockHash) -> Option<Bytes>>(
     get: &G,
 ) -> Result<Option<RelativePath>, ReadError> {
     let mut rest: Vec<String> = path.components().rev().map(str::to_owned).collect();
-    let (mut at, mut links) = (RelativePath::root(), 0);
+    let mut at = RelativePath::root();
+    let mut links = 0;
     while let Some(name) = rest.pop() {
         let next = match name.as_str() {
             "" | "." => continue,
@@ -48,7 +49,8 @@ pub fn reachable<G: Fn(&BlockHash) -> Option<Bytes>>(
     paths: &[RelativePath],
     get: &G,
 ) -> Result<BTreeSet<RelativePath>, ReadError> {
-    let (mut open, mut found) = (paths.to_vec(), BTreeSet::new());
+    let mut open = paths.to_vec();
+    let mut found = BTreeSet::new();
     while let Some(path) = open.pop() {
         let Some(path) = resolve(root, &path, get)? else { continue };
         if std::iter::successors(Some(path.clone()), RelativePath::parent).any(|above| found.contains(&above)) {

@@ -68,7 +68,9 @@ where
         let item = root_item(root, nodes)?;
         return Ok(Some(IndexedEntry { path: RelativePath::root(), parent: 0, item }));
     }
-    let (mut path, mut directory, mut hash) = (RelativePath::root(), 0, root.block());
+    let mut path = RelativePath::root();
+    let mut directory = 0;
+    let mut hash = root.block();
     // One iteration per directory along the path; `join` bounds the depth.
     loop {
         let mut next = None;
@@ -89,7 +91,9 @@ where
                 return Ok(Some(IndexedEntry { path, parent: directory, item }));
             }
             (None, Some((at, below, Item::Directory { block, .. }))) => {
-                (path, directory, hash) = (below, at, block.hash)
+                path = below;
+                directory = at;
+                hash = block.hash;
             }
             // Only a directory spans more than one index.
             (None, Some(_)) => return Ok(None),
@@ -102,7 +106,9 @@ pub fn child<N>(directory: &BlockRef, preorder: u64, name: &str, nodes: &N) -> R
 where
     N: Fn(&BlockHash) -> Result<Arc<Node>, ReadError>,
 {
-    let (mut hash, mut level, mut at) = (directory.hash, None, preorder + 1);
+    let mut hash = directory.hash;
+    let mut level = None;
+    let mut at = preorder + 1;
     loop {
         match open(nodes, &hash, level)?.as_ref() {
             Node::Index { level: found, children } => {
@@ -110,7 +116,8 @@ where
                 let after = children.partition_point(|child| child.first.as_bytes() <= name.as_bytes());
                 let Some(chosen) = after.checked_sub(1) else { return Ok(None) };
                 at += children[..chosen].iter().map(|child| entries_of(&child.block)).sum::<u64>();
-                (hash, level) = (children[chosen].block.hash, Some(found - 1));
+                hash = children[chosen].block.hash;
+                level = Some(found - 1);
             }
             Node::Page(entries) => {
                 let Ok(chosen) = entries.binary_search_by(|entry| entry.name.as_bytes().cmp(name.as_bytes())) else {

@@ -24,7 +24,8 @@ pub struct Renames {
 impl Renames {
     /// Pairs equal files in path order.
     pub fn between(from: Root, to: Root, get: &impl Fn(&BlockHash) -> Option<Bytes>) -> Self {
-        let (mut candidates, mut count) = (HashMap::<Digest, [Vec<RelativePath>; 2]>::new(), 0);
+        let mut candidates = HashMap::<Digest, [Vec<RelativePath>; 2]>::new();
+        let mut count = 0;
         // Ignore a read error here: the caller runs the same diff, and reports the error then.
         let _ = diff(from, to, get, &mut |Difference { path, change }| {
             let is_added = matches!(change, Change::Added(_));

@@ -120,7 +120,8 @@ fn any_tree() -> impl Strategy<Value = Tree> {
 fn patched(base: Root, before: &Tree, after: &Tree, blocks: &mut Blocks) -> (Built, usize) {
     let edits: Vec<Edit> =
         naive_diff(before, after).into_iter().map(|it| (it.path.clone(), after.get(&it.path).cloned())).collect();
-    let (reads, written) = (Cell::new(0), RefCell::new(Vec::new()));
+    let reads = Cell::new(0);
+    let written = RefCell::new(Vec::new());
     let get = |hash: &BlockHash| {
         reads.set(reads.get() + 1);
         blocks.get(hash).cloned()
@@ -142,7 +143,8 @@ fn a_patch_moves_the_boundaries_of_pages_and_indexes_as_a_build_does() {
     let links = (0..120).map(|n| (path(&format!("3-{n}")), Entry::Symlink { target: "x".repeat(4000) }));
     let all: Vec<_> =
         names.map(|(n, name)| (path(&name), file(n))).chain(links).collect::<Tree>().into_iter().collect();
-    let (whole, mut blocks): (Tree, _) = (all.iter().cloned().collect(), Blocks::new());
+    let whole: Tree = all.iter().cloned().collect();
+    let mut blocks = Blocks::new();
     let base = build(&whole, &mut blocks);
     assert!(matches!(decode(&blocks[&base.root.block()]), Ok(Node::Index { level: 2, .. })));
     let is_special = |name: &str| is_boundary(name, 1) || name == "3-1";
@@ -166,7 +168,9 @@ proptest! {
 
     #[test]
     fn a_patched_tree_is_the_one_that_is_built_from_all_entries(a in any_tree(), b in any_tree()) {
-        let (before, mut after, mut blocks) = (spelled_out(&a), b.clone(), Blocks::new());
+        let before = spelled_out(&a);
+        let mut after = b.clone();
+        let mut blocks = Blocks::new();
         let collides = |path: &RelativePath| b.keys().any(|it| it.strip_prefix(path).or(path.strip_prefix(it)).is_some());
         after.extend(a.into_iter().step_by(2).filter(|(path, _)| !collides(path)));
         let base = build(&before, &mut blocks).root;
@@ -206,8 +210,10 @@ proptest! {
             tree.extend(shared.iter().map(|(path, entry)| (self::path("shared").join_path(path).unwrap(), entry.clone())));
             tree
         };
-        let (a, b) = (merge(&a), merge(&b));
-        let (root_a, root_b) = (build(&a, &mut blocks).root, build(&b, &mut blocks).root);
+        let a = merge(&a);
+        let b = merge(&b);
+        let root_a = build(&a, &mut blocks).root;
+        let root_b = build(&b, &mut blocks).root;
         let get = |hash: &BlockHash| blocks.get(hash).cloned();
         prop_assert_eq!(collect_diff(root_a, root_b, &get), naive_diff(&spelled_out(&a), &spelled_out(&b)));
     }

@@ -63,7 +63,8 @@ impl fmt::Display for Action<'_> {
             ActionTarget::Path(path) => write!(f, "{verb} path \"{}\"", printable(path)),
             ActionTarget::Resource { group, resource, subresource, namespace, .. } => {
                 let slash = if subresource.is_empty() { "" } else { "/" };
-                let (resource, subresource) = (printable(resource), printable(subresource));
+                let resource = printable(resource);
+                let subresource = printable(subresource);
                 write!(f, "{verb} resource \"{resource}{slash}{subresource}\" in API group \"{}\" ", printable(group))?;
                 match namespace {
                     "" => f.write_str("at the cluster scope"),

@@ -168,7 +168,8 @@ fn source_state(status: &DatasetStatus) -> &str {
 }
 
 fn of_sources(dataset: &Dataset, status: &DatasetStatus) -> Option<Row> {
-    let (first, root) = (dataset.sources().first()?, status.scanned_root.as_ref()?);
+    let first = dataset.sources().first()?;
+    let root = status.scanned_root.as_ref()?;
     // After a sync, `scanned_root` is the root of the sync's listing, which is not the root of any version. Use the
     // root of the version with that listing instead.
     let listed = status.version_at_sources().filter(|version| !version.has_root(root));
@@ -224,7 +225,9 @@ pub(super) fn of_dataset(dataset: &Dataset, status: &DatasetStatus) -> Vec<Row> 
         };
         let kind = if home.mirror { "mirror" } else { "home" };
         let own = in_home(kind, home.root.as_str(), home.bytes.saturating_add(home.kept_bytes));
-        let (files, bytes, time) = (Some(home.files), Some(home.bytes), Some(home.verified_time));
+        let files = Some(home.files);
+        let bytes = Some(home.bytes);
+        let time = Some(home.verified_time);
         rows.push(copy_row(&StoredCopy { files, bytes, time, ..own }));
         for root in home.kept.iter().filter(|root| **root != home.root) {
             let state = match home.state {

@@ -113,7 +113,8 @@ fn engine(dataset: &Dataset, status: &DatasetStatus) -> String {
 /// identical in both are left out.
 pub(super) fn of_dataset(dataset: &Dataset, other: Option<&Dataset>) -> Vec<Row> {
     let none = DatasetStatus::default();
-    let (meta, status) = (&dataset.metadata, dataset.status.as_ref().unwrap_or(&none));
+    let meta = &dataset.metadata;
+    let status = dataset.status.as_ref().unwrap_or(&none);
     let mut rows = vec![dataset_row(dataset, meta, status, &dataset.redundancy())];
     let site = |source: &Mount| status.source_sites.get(&format!("/{}", source.tree_path()));
     rows.extend(dataset.sources().iter().map(|source| source_row(meta, status, source, site(source))));

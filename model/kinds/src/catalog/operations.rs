@@ -172,13 +172,17 @@ pub(super) fn of_flow(flow: &DataFlow) -> Vec<Row> {
 
 pub(super) fn of_load(load: &DataLoad) -> Vec<Row> {
     let clusters: Vec<&str> = load.status.iter().flat_map(|it| &it.clusters).map(|it| it.cluster.as_str()).collect();
-    let (dataset, target, is_dry_run) = (&*load.spec.dataset.name, &*load.spec.cluster, load.spec.common.dry_run);
+    let dataset = &*load.spec.dataset.name;
+    let target = &*load.spec.cluster;
+    let is_dry_run = load.spec.common.dry_run;
     of_operation(load, &Details { dataset, to: &clusters.join(","), target, is_dry_run, ..Details::default() })
 }
 
 pub(super) fn of_backup(backup: &DataBackup) -> Vec<Row> {
     let root = backup.status.as_ref().and_then(|status| Some(status.snapshot.as_ref()?.root.as_str()));
-    let (dataset, target, is_dry_run) = (&*backup.spec.dataset, &*backup.spec.repository, backup.spec.common.dry_run);
+    let dataset = &*backup.spec.dataset;
+    let target = &*backup.spec.repository;
+    let is_dry_run = backup.spec.common.dry_run;
     of_operation(backup, &Details { dataset, from: executor(backup), root, target, is_dry_run, ..Details::default() })
 }
 
@@ -186,12 +190,14 @@ pub(super) fn of_restore(restore: &DataRestore) -> Vec<Row> {
     let root = restore.status.as_ref().and_then(|status| status.root.as_deref());
     let spec = &restore.spec;
     let target = spec.directory.as_ref().map_or(&spec.storage, |directory| &directory.path).as_str();
-    let (dataset, is_dry_run) = (&*spec.dataset, spec.common.dry_run);
+    let dataset = &*spec.dataset;
+    let is_dry_run = spec.common.dry_run;
     of_operation(restore, &Details { dataset, to: executor(restore), root, target, is_dry_run, ..Details::default() })
 }
 
 pub(super) fn of_migration(migration: &DataMigrate) -> Vec<Row> {
-    let (status, unplanned) = (migration.status.as_ref(), MigratePlan::default());
+    let status = migration.status.as_ref();
+    let unplanned = MigratePlan::default();
     let plan = status.and_then(|status| status.plan.as_ref()).unwrap_or(&unplanned);
     let details = Details {
         dataset: migration.dataset().map_or("", |(_, name)| name),

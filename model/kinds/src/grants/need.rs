@@ -36,7 +36,8 @@ pub enum Need {
 impl Need {
     /// The grant that a copy of this dataset needs at a path in a Storage.
     pub fn copy((namespace, dataset): (&str, &str), storage: &str, path: &str) -> Self {
-        let (storage, path) = (storage.to_owned(), path.trim_matches('/').to_owned());
+        let storage = storage.to_owned();
+        let path = path.trim_matches('/').to_owned();
         if prefix_owner(&path) == namespace && !path.split('/').any(|part| part == "..") {
             Self::Storage(storage)
         } else if namespace == "default" && path == dataset {

@@ -152,7 +152,8 @@ impl Resource for AccessGrant {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let (spec, at) = (&self.spec, Path::root("spec"));
+        let spec = &self.spec;
+        let at = Path::root("spec");
         if spec.namespaces.is_empty() && spec.namespace_selector.is_none() {
             errors
                 .required(&at.key("namespaces"), "the namespaces that the grant is for, *, or spec.namespaceSelector");

@@ -99,7 +99,8 @@ impl Resource for ClusterIssuer {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let (spec, at) = (&self.spec, Path::root("spec"));
+        let spec = &self.spec;
+        let at = Path::root("spec");
         let is_plain = Url::parse(&spec.issuer).is_ok_and(|url| {
             url.scheme() == "https" && url.query().is_none() && url.fragment().is_none() && url.username().is_empty()
         });
@@ -157,7 +158,8 @@ mod tests {
             ClusterIssuer::new("", "fleet", spec(issuer)).validate(None, &mut errors);
             assert_eq!(errors.is_empty(), is_valid, "{issuer}");
         }
-        let (mut shared, mut errors) = (project, FieldErrors::default());
+        let mut shared = project;
+        let mut errors = FieldErrors::default();
         shared.policy.names = vec!["gpus".to_owned()];
         ClusterIssuer::new("", "fleet", shared).validate(None, &mut errors);
         assert!(!errors.is_empty());

@@ -260,7 +260,8 @@ impl Resource for CopyRule {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let (spec, at) = (&self.spec, Path::root("spec"));
+        let spec = &self.spec;
+        let at = Path::root("spec");
         if spec.datasets.names.is_empty() && spec.datasets.selector.is_none() {
             errors.required(&at.key("datasets"), "names or a selector");
         }

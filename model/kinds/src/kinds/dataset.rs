@@ -469,7 +469,8 @@ fn is_zero(count: &u64) -> bool {
 impl Dataset {
     /// The identifier by which other objects refer to a version of this dataset.
     pub fn version_id(&self, version: &Version) -> VersionId {
-        let (dataset, uid) = (self.metadata.name.clone(), self.metadata.uid.clone());
+        let dataset = self.metadata.name.clone();
+        let uid = self.metadata.uid.clone();
         VersionId { dataset, uid, version: version.number, root: version.root.clone(), ..VersionId::default() }
     }
 
@@ -499,7 +500,9 @@ impl Dataset {
         }
         let cluster = self.status.as_ref().and_then(|status| status.source_cluster.as_ref()).unwrap_or(&home.cluster);
         let place = |(mount, uri): &(Mount, Uri)| {
-            let (text, options, secret) = (uri.to_string(), &mount.options, &mount.encrypt_options);
+            let text = uri.to_string();
+            let options = &mount.options;
+            let secret = &mount.encrypt_options;
             Place::new(&text, &if uri.is_folder() { cluster.clone() } else { server(&text, options, secret) })
         };
         let sources = self.spec.readable_mounts();

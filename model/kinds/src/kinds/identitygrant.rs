@@ -50,7 +50,8 @@ impl Resource for IdentityGrant {
     common_methods!();
 
     fn validate(&self, _old: Option<&Self>, errors: &mut FieldErrors) {
-        let (spec, at) = (&self.spec, Path::root("spec"));
+        let spec = &self.spec;
+        let at = Path::root("spec");
         if spec.clusters.is_empty() {
             errors.required(&at.key("clusters"), "the clusters whose identity is lent, or *");
         }

@@ -299,8 +299,10 @@ mod tests {
     // Promise: security/oidc
     #[test]
     fn provider_cannot_produce_system_names() {
-        let bare =
-            provider(|spec| (spec.username_prefix, spec.groups_prefix) = (Some(String::new()), Some(String::new())));
+        let bare = provider(|spec| {
+            spec.username_prefix = Some(String::new());
+            spec.groups_prefix = Some(String::new());
+        });
         for changes in [json!({ "sub": "system:admin" }), json!({ "groups": ["system:masters"] })] {
             assert!(matches!(bare.user(&claims(&changes), now()), Err(ClaimProblem::Name { .. })), "{changes}");
         }

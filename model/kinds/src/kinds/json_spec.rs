@@ -199,7 +199,8 @@ impl<'de> Visitor<'de> for Reader {
 
     /// Fields are put in a fixed order, so that equal specs are stored as equal bytes.
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let (properties, map_values) = (&self.0["properties"], self.0.get("additionalProperties"));
+        let properties = &self.0["properties"];
+        let map_values = self.0.get("additionalProperties");
         let mut fields = Map::new();
         while let Some(field) = access.next_key::<String>()? {
             let value = match properties.get(&field).or(map_values) {

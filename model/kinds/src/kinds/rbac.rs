@@ -311,7 +311,8 @@ mod tests {
             "subjects": [{ "kind": "User", "name": "ann" }],
         })
         .to_string();
-        let (role_at, binding_at) = (Role::INFO.key("n", "x:y"), RoleBinding::INFO.key("n", "b"));
+        let role_at = Role::INFO.key("n", "x:y");
+        let binding_at = RoleBinding::INFO.key("n", "b");
         let on = ActionTarget::Resource { group: "g", resource: "r", subresource: "", namespace: "n", name: "o" };
         let mut policy = Policy::default();
         let may =

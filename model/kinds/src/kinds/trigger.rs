@@ -218,7 +218,8 @@ pub(super) fn check(
         let why = "cannot be set on a recurring operation: use policy OnEvent, with the event OperationEnded";
         errors.push(&spec.key("runAfter"), why);
     }
-    let (at, given) = (spec.key("trigger"), &repetition.trigger);
+    let at = spec.key("trigger");
+    let given = &repetition.trigger;
     let Some(schedule) = &repetition.schedule else { return check_events(&at.key("events"), &given.events, errors) };
     if schedule.is_empty() {
         return errors.required(&spec.key("schedule"), "when it runs, such as \"*/2 * * * *\" for every two minutes");

@@ -60,7 +60,8 @@ impl Window {
     pub fn holds(&self, at: Timestamp) -> bool {
         let Some((zone, start, end)) = self.read() else { return false };
         let wall = at.to_zoned_datetime(zone);
-        let (time, day) = (wall.time(), wall.weekday());
+        let time = wall.time();
+        let day = wall.weekday();
         let since_today = time >= start && self.begins_on(day);
         let since_yesterday = time < end && self.begins_on(day.previous());
         if start < end { since_today && time < end } else { since_today || since_yesterday }

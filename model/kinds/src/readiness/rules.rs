@@ -82,7 +82,8 @@ pub(super) struct Finding {
 
 impl Finding {
     fn new(readiness: Readiness, observed: &Value, since: &Value) -> Self {
-        let (observed, since) = (number(observed), text(since).to_owned());
+        let observed = number(observed);
+        let since = text(since).to_owned();
         Self { readiness, observed, hides_observed: false, since, outcome: None, is_stored: false }
     }
 
@@ -114,7 +115,8 @@ pub(super) fn of(kind: &str) -> Option<Rule> {
 /// Applies a kind's rule, and then the checks that all kinds share: an object is not ready while it is being deleted or
 /// its spec is unprocessed.
 pub(super) fn find(rule: Rule, server: Server, object: &Value) -> Finding {
-    let (mut found, metadata) = (rule(server, object), &object["metadata"]);
+    let mut found = rule(server, object);
+    let metadata = &object["metadata"];
     let instead = if metadata["deletionTimestamp"].is_string() {
         Some(Readiness::new(Health::Reconciling, "Deleting", "it is being deleted"))
     } else if found.observed != number(&metadata["generation"]) {
@@ -180,12 +182,15 @@ fn setting(_: Server, object: &Value) -> Finding {
 }
 
 fn dataset(server: Server, object: &Value) -> Finding {
-    let (status, generation) = (&object["status"], number(&object["metadata"]["generation"]));
+    let status = &object["status"];
+    let generation = number(&object["metadata"]["generation"]);
     if server == Server::Cluster {
         return own_ready(object, status["phase"] == "Failed");
     }
-    let (scan, has_version) = (condition(object, scanned::CONDITION), status["root"].is_string());
-    let (reason, message) = (text(&scan["reason"]), text(&scan["message"]));
+    let scan = condition(object, scanned::CONDITION);
+    let has_version = status["root"].is_string();
+    let reason = text(&scan["reason"]);
+    let message = text(&scan["message"]);
     // The stored `observedGeneration` is that of the last scan that succeeded.
     let is_current = has_version && number(&status["observedGeneration"]) == generation;
     let has_copy = || items(&status["homes"]).any(|home| home["state"] == "Ready" && home["root"] == status["root"]);
@@ -227,12 +232,14 @@ fn runtime(server: Server, object: &Value) -> Finding {
 fn operation(_: Server, object: &Value) -> Finding {
     let status = &object["status"];
     let phase = text_or(&status["phase"], "Pending");
-    let (reason, message) = (text_or(&status["reason"], phase), text_or(&status["message"], phase));
+    let reason = text_or(&status["reason"], phase);
+    let message = text_or(&status["message"], phase);
     let is_final = matches!(phase, "Complete" | "Failed" | "Cancelled");
     // The other fields of a recurring operation describe its latest run. That run may have been cancelled without
     // cancelling the schedule.
     let recurs = status["runs"].is_object() && object["spec"]["cancel"] != true;
-    let (follow, problem) = (&status["follow"], &status["problem"]);
+    let follow = &status["follow"];
+    let problem = &status["problem"];
     let held_up = |health| Readiness::new(health, text(&problem["reason"]), text(&problem["message"]));
     let readiness = match phase {
         "Failed" if recurs => Readiness::new(Health::Ready, Reason::LastRunFailed.as_str(), message),

@@ -141,7 +141,8 @@ impl HubOperation for DataBackup {
 
     fn set_hub_dataset(&mut self, dataset: &str) {
         dataset.clone_into(&mut self.spec.dataset);
-        (self.spec.common.ttl_seconds_after_finished, self.spec.run_after) = (None, None);
+        self.spec.common.ttl_seconds_after_finished = None;
+        self.spec.run_after = None;
     }
 
     fn writes_to(&self) -> Result<Vec<Target<'_>>, &'static str> {

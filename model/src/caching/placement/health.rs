@@ -145,8 +145,8 @@ mod tests {
             json!({ "metadata": { "creationTimestamp": Timestamp::UNIX_EPOCH }, "spec": { "clusters": choice } });
         let placement = &Placement::from_value(&placement).unwrap();
         let decision = &place(&placement.spec.clusters, clusters.values(), &[], None);
-        let (status, now) =
-            (&PlacementStatus { datasets: 1, ..Default::default() }, Timestamp::from_second(age).unwrap());
+        let status = &PlacementStatus { datasets: 1, ..Default::default() };
+        let now = Timestamp::from_second(age).unwrap();
         let found = obstacle(&Inputs { placement, status, decision, clusters: &clusters, missing_datasets, now });
         found.map(|found| (found.health, found.message))
     }

@@ -61,7 +61,9 @@ pub fn erase(
     // If two versions become equal, the later one must stay. So the versions are rewritten from newest to oldest.
     for at in (0..status.versions.len()).rev() {
         let Some(Built { root, totals }) = rewritten.get(&status.versions[at].root) else { continue };
-        let (old, root, current) = (status.versions.remove(at), root.to_string(), status.version);
+        let old = status.versions.remove(at);
+        let root = root.to_string();
+        let current = status.version;
         status.homes.iter_mut().for_each(|home| replace_root(home, path, &old.root, &root));
         let same = status.versions.iter_mut().find(|other| other.has_root(&root));
         let merged_into = same.as_ref().map(|same| same.number);
@@ -70,7 +72,10 @@ pub fn erase(
             merge(same, old, current);
             continue;
         }
-        let (files, directories, bytes, listing) = (totals.files, totals.dirs, totals.bytes, listing_hash(&root));
+        let files = totals.files;
+        let directories = totals.dirs;
+        let bytes = totals.bytes;
+        let listing = listing_hash(&root);
         // The description may have the erased file's name, its columns or its text.
         let old = Version { aliases: Vec::new(), known_digests: None, contents_root: None, compared_with: None, ..old };
         let version = Version { root, listing, files, directories, bytes, ..old };

@@ -25,7 +25,9 @@ pub enum Keeping {
 pub fn keeping(dataset: &Dataset, version: &Version) -> Keeping {
     const NO_COPY: &str = "no Storage has a copy of it";
     let Some(status) = &dataset.status else { return Keeping::NotKept(NO_COPY.to_owned()) };
-    let (mut storages, mut pending, mut obstacle) = (BTreeSet::new(), None, None);
+    let mut storages = BTreeSet::new();
+    let mut pending = None;
+    let mut obstacle = None;
     for answer in status.homes.iter().filter_map(|home| keeping_in(dataset, home, version)) {
         match answer {
             Keeping::Kept(names) => storages.extend(names),
@@ -87,7 +89,8 @@ pub(crate) fn may_have_files_of(status: &DatasetStatus, home: &Home, version: &V
 
 /// Like [`keeping`], for one copy. `None` if the copy has nothing of the version.
 pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> Option<Keeping> {
-    let (root, storage) = (&version.root, &home.storage);
+    let root = &version.root;
+    let storage = &home.storage;
     if home.state == HomeState::Removing || !(home.root == *root || home.kept.contains(root)) {
         return None;
     }
@@ -117,7 +120,8 @@ pub(crate) fn keeping_in(dataset: &Dataset, home: &Home, version: &Version) -> O
 
 /// The version as a command-line argument, such as `NAME@3 -n NAMESPACE`.
 fn argument(dataset: &Dataset, version: &Version) -> String {
-    let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
+    let namespace = &dataset.metadata.namespace;
+    let name = &dataset.metadata.name;
     let namespace = if namespace == "default" { String::new() } else { format!(" -n {namespace}") };
     format!("{name}@{}{namespace}", version.number)
 }

@@ -10,7 +10,8 @@ const MAX_PRODUCERS: usize = 16;
 
 /// The record of a job that has started.
 pub fn producer(process: &DataProcess) -> Option<Producer> {
-    let (meta, status) = (&process.metadata, process.status.as_ref()?);
+    let meta = &process.metadata;
+    let status = process.status.as_ref()?;
     Some(Producer {
         name: meta.name.clone(),
         uid: meta.uid.clone(),
@@ -128,7 +129,8 @@ fn reachable(runs: &[Run], uid: &str, version: Option<u64>, near: Side, far: Sid
     }
     let start = edges.range((uid, version.unwrap_or(0))..=(uid, version.unwrap_or(u64::MAX)));
     let mut queue: VecDeque<_> = start.rev().map(|(key, _)| *key).collect();
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
     while let Some(key) = queue.pop_front() {
         for run in edges.remove(&key).into_iter().flatten().filter(|at| seen.insert(*at)).map(|at| &runs[at]) {
             queue.extend(far(run).into_iter().map(|id| (id.uid.as_str(), id.version)));

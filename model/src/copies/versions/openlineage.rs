@@ -12,7 +12,8 @@ const PRODUCER: &str = concat!("urn:fluvial:", env!("CARGO_PKG_VERSION"));
 
 /// The event for a change of a job's status, if that change starts or ends the run.
 pub fn event(before: &DataProcess, after: &DataProcess, now: Timestamp) -> Option<Value> {
-    let (meta, status) = (&after.metadata, after.status.as_ref().filter(|status| !status.inputs.is_empty())?);
+    let meta = &after.metadata;
+    let status = after.status.as_ref().filter(|status| !status.inputs.is_empty())?;
     let previous = before.status.as_ref().map(|status| status.operation.phase).unwrap_or_default();
     let kind = match (previous, status.operation.phase) {
         (OperationPhase::Pending, OperationPhase::Executing) => "START",

@@ -79,7 +79,8 @@ pub fn add_alias(status: &mut DatasetStatus, found: &Found<'_>) -> u64 {
         }
         if std::mem::take(&mut version.lacks_manifest) {
             version.aliases.iter_mut().filter(|alias| *alias == root).for_each(|alias| alias.clone_from(&version.root));
-            (version.root, version.digested) = (root.clone(), *digested);
+            version.root = root.clone();
+            version.digested = *digested;
         }
         return version.number;
     }
@@ -157,7 +158,8 @@ pub fn make_current(status: &mut DatasetStatus, found: &Found<'_>) {
         switch_to(status, number, found.time);
         // Readers get exactly this manifest, and not the version's main root, because equal listings do not prove that
         // an earlier copy has the same bytes.
-        (status.root, status.digested) = (Some(found.manifest.root.clone()), found.manifest.digested);
+        status.root = Some(found.manifest.root.clone());
+        status.digested = found.manifest.digested;
     }
 }
 
@@ -169,9 +171,11 @@ pub(crate) fn switch_to(status: &mut DatasetStatus, number: u64, now: Timestamp)
             if number != status.version && from < now {
                 version.add_gap(Gap { from, until: now });
             }
-            (status.root, status.digested) = (Some(version.root.clone()), version.digested);
-            (status.files, status.directories, status.total_bytes) =
-                (version.files, version.directories, version.bytes);
+            status.root = Some(version.root.clone());
+            status.digested = version.digested;
+            status.files = version.files;
+            status.directories = version.directories;
+            status.total_bytes = version.bytes;
         } else if version.number == status.version {
             version.replaced_time = Some(now);
         }

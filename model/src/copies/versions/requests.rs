@@ -177,7 +177,8 @@ pub fn roll_back(
         ));
     }
     if let Some(mount) = mounts.iter().find(|it| it.status.as_ref().is_some_and(|status| status.mode == "read-write")) {
-        let (directory, cluster) = (&mount.spec.directory, &mount.spec.cluster);
+        let directory = &mount.spec.directory;
+        let cluster = &mount.spec.cluster;
         return refuse(format!("it is mounted writable at {directory} in cluster {cluster}: unmount that first"));
     }
     let status = dataset.status.get_or_insert_default();
@@ -201,5 +202,6 @@ pub fn release(status: &mut DatasetStatus, now: Timestamp) -> u64 {
 
 fn show(status: &mut DatasetStatus, number: u64, now: Timestamp) {
     switch_to(status, number, now);
-    (status.ufs_total, status.file_num) = (fluid_bytes(status.total_bytes), status.files.to_string());
+    status.ufs_total = fluid_bytes(status.total_bytes);
+    status.file_num = status.files.to_string();
 }

@@ -176,8 +176,10 @@ mod tests {
             let status = &mut self.status;
             status.versions.retain(|version| version.restore_point.is_some());
             status.version += 1;
-            let (number, root) = (status.version, status.version.to_string());
-            let (time, rewrites) = (self.now, status.rewrites);
+            let number = status.version;
+            let root = status.version.to_string();
+            let time = self.now;
+            let rewrites = status.rewrites;
             status.versions.push(Version { number, time, root, rewrites, ..Version::default() });
             status.homes[0].kept = status.versions.iter().map(|version| version.root.clone()).collect();
             record(status, Some(Policy { accepted: number, keep_seconds: self.keep_seconds }), self.now);
@@ -203,7 +205,8 @@ mod tests {
             let mut dataset = Protected::new(7 * DAY);
             while dataset.now.as_second() < 20 * DAY {
                 dataset.change_after(pause);
-                let (ages, is_old) = (dataset.ages(), dataset.now.as_second() > 8 * DAY);
+                let ages = dataset.ages();
+                let is_old = dataset.now.as_second() > 8 * DAY;
                 assert!(ages.len() <= COUNT + 1 && ages.get(1).is_none_or(|age| *age <= 7 * DAY), "{ages:?}");
                 for wanted in [HOUR / 2..=3 * HOUR, 10 * HOUR..=72 * HOUR, 7 * DAY..=11 * DAY] {
                     assert!(!is_old || ages.iter().any(|age| wanted.contains(age)), "{wanted:?} is not in {ages:?}");
@@ -239,7 +242,8 @@ mod tests {
     fn without_a_rule_a_restore_point_waits_for_a_scan_that_succeeds() {
         let mut dataset = Protected::new(DAY);
         (0..2).for_each(|_| _ = dataset.change_after(1));
-        let (later, status) = (dataset.now + SignedDuration::from_hours(48), &mut dataset.status);
+        let later = dataset.now + SignedDuration::from_hours(48);
+        let status = &mut dataset.status;
         record(status, None, dataset.now);
         let scanned = |result: &str, reason: &str| {
             let time = "1970-01-01T00:00:00Z";
@@ -247,9 +251,11 @@ mod tests {
                 json!({ "type": "Scanned", "status": result, "reason": reason, "lastTransitionTime": time });
             vec![serde_json::from_value(condition).unwrap()]
         };
-        (status.conditions, status.scanned_time) = (scanned("True", "Listed"), Some(dataset.now));
+        status.conditions = scanned("True", "Listed");
+        status.scanned_time = Some(dataset.now);
         assert!(expire_after_scan(status, later), "the last scan is older than the expiry");
-        (status.conditions, status.scanned_time) = (scanned("False", "SourceUnreadable"), Some(later));
+        status.conditions = scanned("False", "SourceUnreadable");
+        status.scanned_time = Some(later);
         assert!(!expire_after_scan(status, later));
         assert_eq!(status.restore_points().count(), 2);
         status.conditions = scanned("True", "Listed");

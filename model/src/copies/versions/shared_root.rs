@@ -37,7 +37,8 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
     if manifest.digested && (version.digested || !is_held) {
         return manifest.clone();
     }
-    let (number, old) = (version.number, version.root.clone());
+    let number = version.number;
+    let old = version.root.clone();
     let depends_on_old = |home: &Home| {
         let is_busy = home.keeping.pass.as_deref().is_some_and(|other| other != pass.operation);
         home.kept.contains(&old) || home.keeping.written_for.contains(&old) || (home.root == old && is_busy)
@@ -50,13 +51,15 @@ pub(crate) fn share_root(status: &mut DatasetStatus, found: &Found<'_>, pass: Pa
     for version in status.versions.iter_mut().filter(|version| version.number == number) {
         version.aliases.retain(|alias| *alias != manifest.root);
         version.aliases.push(std::mem::replace(&mut version.root, manifest.root.clone()));
-        (version.digested, version.lacks_manifest) = (manifest.digested, false);
+        version.digested = manifest.digested;
+        version.lacks_manifest = false;
     }
     for home in status.homes.iter_mut().filter(|home| home.root == old) {
         home.root.clone_from(&manifest.root);
     }
     if status.root.as_ref() == Some(&old) {
-        (status.root, status.digested) = (Some(manifest.root.clone()), manifest.digested);
+        status.root = Some(manifest.root.clone());
+        status.digested = manifest.digested;
     }
     manifest.clone()
 }

@@ -64,7 +64,9 @@ fn a_released_dataset_starts_with_its_current_version() {
 
 #[test]
 fn constant_changes_leave_a_bounded_history_with_tags_and_each_days_last_version() {
-    let (status, mut meta, mut now) = (&mut DatasetStatus::default(), ObjectMeta::default(), START);
+    let status = &mut DatasetStatus::default();
+    let mut meta = ObjectMeta::default();
+    let mut now = START;
     for number in 1..=3 * 288 {
         assert_eq!(see(status, &format!("r{number}"), None, Cause::Scan, now), number);
         if number == 7 {

@@ -225,7 +225,8 @@ mod tests {
             let root = tree.finish().unwrap().root.to_string();
             let made_by = text.starts_with("job").then(Producer::default).into_iter().collect();
             let tags = (number == tagged).then(|| "tag".to_owned()).into_iter().collect();
-            (status.version, status.scanned_root) = (number, Some(root.clone()));
+            status.version = number;
+            status.scanned_root = Some(root.clone());
             status.versions.push(Version {
                 number,
                 listing: listing_hash(&root),

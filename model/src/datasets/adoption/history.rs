@@ -47,7 +47,8 @@ pub(super) fn merge(
     is_newer: bool,
     notes: &mut Vec<String>,
 ) {
-    let (held, takes_all) = (description.roots(), is_newer || status.versions.is_empty());
+    let held = description.roots();
+    let takes_all = is_newer || status.versions.is_empty();
     if is_lost {
         let last = description.versions.last().map_or(0, |it| it.number).max(description.next_version);
         status.next_version = status.next_version.max(last + NUMBER_JUMP);
@@ -82,10 +83,12 @@ fn enter(status: &mut DatasetStatus, described: &Version, has_manifest: bool, is
             let earlier = std::mem::replace(&mut known.root, described.root.clone());
             known.aliases.push(earlier);
             known.aliases.retain(|alias| *alias != described.root);
-            (known.digested, known.lacks_manifest) = (described.digested, false);
+            known.digested = described.digested;
+            known.lacks_manifest = false;
         }
         if is_newer {
-            (known.replaced_time, known.gaps) = (described.replaced_time, described.gaps.clone());
+            known.replaced_time = described.replaced_time;
+            known.gaps = described.gaps.clone();
             known.restore_point = described.restore_point.or(known.restore_point);
         }
         return known.number;
@@ -134,6 +137,10 @@ pub(super) fn choose_current(status: &mut DatasetStatus) {
         return;
     };
     status.rollback.take_if(|rollback| rollback.version != chosen.number);
-    (status.version, status.root, status.digested) = (chosen.number, Some(chosen.root), chosen.digested);
-    (status.files, status.directories, status.total_bytes) = (chosen.files, chosen.directories, chosen.bytes);
+    status.version = chosen.number;
+    status.root = Some(chosen.root);
+    status.digested = chosen.digested;
+    status.files = chosen.files;
+    status.directories = chosen.directories;
+    status.total_bytes = chosen.bytes;
 }

@@ -76,7 +76,8 @@ fn nothing_that_signs_in_is_written_or_read() {
     let text = json!(found).to_string();
     assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|it| text.contains(it)), "{text}");
     let description = &mut contents(&mut found).description;
-    (description.sources, description.labels) = (world.0.spec.mounts, world.0.metadata.labels);
+    description.sources = world.0.spec.mounts;
+    description.labels = world.0.metadata.labels;
     let text = json!(adopted("one", None, &found)).to_string();
     assert!(!["hunter2", "agent", "fluvial.io/cluster"].iter().any(|it| text.contains(it)), "{text}");
     assert!(text.contains("north") && text.contains("team"), "{text}");
@@ -107,7 +108,8 @@ fn invalid_descriptions_are_skipped_with_the_value() {
 // Promise: ownership/merging
 #[test]
 fn storages_merge_in_either_order_and_only_once() {
-    let (older, newer) = (("one", described(&lost("one", 2))), ("two", described(&lost("two", 4))));
+    let older = ("one", described(&lost("one", 2)));
+    let newer = ("two", described(&lost("two", 4)));
     for [first, second] in [[&older, &newer], [&newer, &older]] {
         let dataset = adopted(second.0, Some(&adopted(first.0, None, &first.1)), &second.1);
         let status = dataset.status.as_ref().unwrap();
@@ -128,7 +130,8 @@ fn storages_merge_in_either_order_and_only_once() {
 // Promise: ownership/existing
 #[test]
 fn dataset_of_the_same_name_takes_the_history_only_if_it_has_nothing_to_lose() {
-    let (found, mut again) = (described(&lost("one", 3)), lost("one", 1).0);
+    let found = described(&lost("one", 3));
+    let mut again = lost("one", 1).0;
     again.metadata.uid = "new".into();
     assert!(run("one", Some(&again), &found).0.notes[0].contains("tagged or pinned versions of its own"));
     again.status.as_mut().unwrap().versions[0] = Version { number: 1, root: root(99), ..Version::default() };

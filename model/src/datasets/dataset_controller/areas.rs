@@ -149,7 +149,8 @@ fn fingerprint(home: &Home, storage: &Storage, task: &Maintenance) -> String {
     let recovered = storage.status.as_ref().and_then(|status| status.recovered_time);
     // Deleting files costs little, so it is also tried again whenever an agent has seen the copy.
     let seen = home.seen_time.filter(|_| task.imports.is_empty() && task.candidates.is_empty());
-    let (verified, generation) = (home.verified_time, storage.metadata.generation);
+    let verified = home.verified_time;
+    let generation = storage.metadata.generation;
     short_hash(&format!("{roots:?} {} {verified} {generation} {recovered:?} {seen:?}", task.from), 16)
 }
 
@@ -205,7 +206,8 @@ fn comparison(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Optio
         return None;
     }
     let id = short_hash(&format!("{} {candidates:?} {}", home.id(), inputs.now), 16);
-    let (cluster, roots) = (home.cluster.clone(), home.keeping.written_for.clone());
+    let cluster = home.cluster.clone();
+    let roots = home.keeping.written_for.clone();
     Some(Maintenance { id, cluster, roots, candidates, ..Maintenance::default() })
 }
 
@@ -222,7 +224,8 @@ fn outstanding(status: &DatasetStatus, old: &Home, new: &Home) -> Vec<String> {
 fn executor(inputs: &Inputs<'_>, old: &Home, new: &Home) -> Option<String> {
     let ends = [route::home_source(old, inputs.storages)?, route::home_source(new, inputs.storages)?];
     // A folder is reachable only from its own cluster. If both copies are in buckets, only a granted cluster is used.
-    let (scope, has_folder) = (inputs.scope(), ends.iter().any(|end| end.endpoints.iter().any(|it| it.uri.is_local())));
+    let scope = inputs.scope();
+    let has_folder = ends.iter().any(|end| end.endpoints.iter().any(|it| it.uri.is_local()));
     let mut names = vec![&new.cluster, &old.cluster];
     if !scope.may_choose(&new.cluster) {
         names.extend(inputs.clusters.iter().filter(|(_, it)| route::is_available(it)).map(|(name, _)| name));

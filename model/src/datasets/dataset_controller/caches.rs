@@ -81,7 +81,8 @@ pub(super) fn plan<'a>(inputs: &Inputs<'a>, routes: &Routes<'_>, pins: &Pins<'a>
             CachePhase::Failed.as_str().clone_into(&mut status.phase);
             status.message = why;
         } else if let (None, Some(refused)) = (&work, desired.refused.first()) {
-            (status.phase, status.message) = (refused.phase.clone(), refused.message.clone());
+            status.phase = refused.phase.clone();
+            status.message = refused.message.clone();
         }
         if let Some(work) = work.as_ref().filter(|work| status.message.is_empty() && !work.read_only_reason.is_empty())
         {
@@ -236,7 +237,8 @@ fn pinned_versions(desired: &DesiredCache<'_>, main: &CacheWork) -> Vec<PinnedVe
                 continue;
             }
         }
-        let (paths, references) = (version.paths(), references.iter().cloned().collect());
+        let paths = version.paths();
+        let references = references.iter().cloned().collect();
         versions.push(PinnedVersion {
             on_demand: paths.is_none(),
             paths: paths.unwrap_or_default(),

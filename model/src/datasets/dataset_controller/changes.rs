@@ -28,7 +28,8 @@ pub fn record_change(status: &mut DatasetStatus) -> bool {
 /// Records a change of these paths in the dataset. Returns `false` if a scan that will cover them is already pending.
 pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
     let is_new = status.scan.count_change();
-    let (number, changes) = (status.scan.source_changes, &mut status.scan.reported_changes);
+    let number = status.scan.source_changes;
+    let changes = &mut status.scan.reported_changes;
     if is_new {
         changes.push(ReportedChange { number, ..ReportedChange::default() });
     }
@@ -46,7 +47,8 @@ pub fn record_paths(status: &mut DatasetStatus, paths: &[String]) -> bool {
         changes.pop();
         return true;
     }
-    (change.prefixes, change.updates) = (prefixes, change.updates + 1);
+    change.prefixes = prefixes;
+    change.updates += 1;
     while changes.len() > KEPT_CHANGES || changes.iter().map(|it| bytes(&it.prefixes)).sum::<usize>() > KEPT_BYTES {
         changes.remove(0);
     }

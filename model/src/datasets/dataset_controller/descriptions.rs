@@ -58,7 +58,9 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
             follow(inputs, home, storage, &mut known);
             next.assignments.extend(begin(inputs, &next.status, home, storage, &mut known));
         } else {
-            (known.written, known.writing, known.failure) = (None, None, None);
+            known.written = None;
+            known.writing = None;
+            known.failure = None;
         }
         problems.extend(
             known.failure.as_ref().map(|it| format!("{} cannot be adopted as it is now: {}", home.uri, it.message)),
@@ -85,7 +87,8 @@ fn may_describe(home: &Home, storage: &Storage) -> bool {
 /// A hash of what all entries of a series have in common. A verification changes the hash and so begins a new series,
 /// which replaces a description that was lost or damaged in the Storage.
 fn basis(inputs: &Inputs<'_>, home: &Home) -> String {
-    let (fleet, uid) = (&inputs.registry.fleet, &inputs.dataset.metadata.uid);
+    let fleet = &inputs.registry.fleet;
+    let uid = &inputs.dataset.metadata.uid;
     let privacy = if may_be_public(inputs, home) { " public" } else { "" };
     short_hash(&format!("{} {} {uid} {:?}{privacy}", fleet.id, fleet.epoch, home.keeping.verified_time), 16)
 }
@@ -133,7 +136,8 @@ fn follow(inputs: &Inputs<'_>, home: &Home, storage: &Storage, known: &mut Descr
     };
     let count = known.failure.as_ref().map_or(0, |failure| failure.count);
     let pause = (FIRST_RETRY * (1 << count.min(16))).min(MAX_RETRY);
-    let (attempt, retry_time) = (attempt(inputs, home, storage), inputs.now.checked_add(pause).ok());
+    let attempt = attempt(inputs, home, storage);
+    let retry_time = inputs.now.checked_add(pause).ok();
     let message = format!("its description was not written: {message}");
     known.failure = Some(DescriptionFailure { message, count: count.saturating_add(1), attempt, retry_time });
     known.written = None;
@@ -154,7 +158,8 @@ fn begin(
     let claim = claims::wanted(inputs.dataset, status, home, inputs.registry);
     let (base, mut token) = claims::token(home, storage, claim, None)?;
     let mut description = Description::of(inputs.dataset, status, home, &token.claim.path, inputs.now);
-    let (hash, basis) = (description.fingerprint(home.claim.changed_at), basis(inputs, home));
+    let hash = description.fingerprint(home.claim.changed_at);
+    let basis = basis(inputs, home);
     let last = known.written.as_ref().filter(|entry| entry.basis == basis);
     if last.is_some_and(|entry| entry.hash == hash) {
         return None;

@@ -94,7 +94,8 @@ pub(super) fn collect<'a>(
         && inputs.clusters.get(cluster).is_some_and(|known| known.state() != ClusterState::Leaving)
     {
         let cache = desired.entry(cluster.to_owned()).or_default();
-        (cache.follows, cache.limits) = (true, Limits::of(&inputs.dataset.spec));
+        cache.follows = true;
+        cache.limits = Limits::of(&inputs.dataset.spec);
     }
     for (placement, decision) in inputs.placements.iter().filter(|(placement, _)| placement.spec.version.is_empty()) {
         for cluster in &decision.clusters {

@@ -66,7 +66,9 @@ pub(super) fn record_listing(
         format!("{cluster} has listed {} objects, whose modes and times are being read", totals.files)
     };
     condition(inputs, status, scanned::CONDITION, ConditionStatus::False, scanned::READING_METADATA, &message);
-    (status.files, status.total_bytes, status.top_mode) = (totals.files, totals.bytes, report.top_mode);
+    status.files = totals.files;
+    status.total_bytes = totals.bytes;
+    status.top_mode = report.top_mode;
     folders::record(inputs.dataset, status, &cluster, &report.folders);
     status.source_cluster = Some(cluster);
 }

@@ -73,7 +73,9 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
             }
             Some(why) => match mount.and_then(|mount| next.mounts.get_mut(&mount.metadata.name)) {
                 Some(status) => {
-                    (status.phase, status.reason, status.message) = (DatasetMountPhase::Pending, Reason::Unset, why);
+                    status.phase = DatasetMountPhase::Pending;
+                    status.reason = Reason::Unset;
+                    status.message = why;
                 }
                 None => _ = unserved.insert(cluster, why),
             },
@@ -92,13 +94,14 @@ pub(super) fn enforce(inputs: &Inputs<'_>, next: &mut Plan) {
 fn show_refusals(inputs: &Inputs<'_>, next: &mut Plan, mut unserved: BTreeMap<String, String>) {
     for engine in &mut next.status.engines {
         if let Some(why) = unserved.get(&engine.cluster) {
-            (engine.ready, engine.message) = (false, why.clone());
+            engine.ready = false;
+            engine.message = why.clone();
         }
     }
     next.cache_locations.retain_mut(|location| {
         let Some(why) = unserved.remove(&location.spec.cluster) else { return true };
-        let (engine, phase) =
-            (location.status.take().unwrap_or_default().engine, CachePhase::Failed.as_str().to_owned());
+        let engine = location.status.take().unwrap_or_default().engine;
+        let phase = CachePhase::Failed.as_str().to_owned();
         location.status = Some(CacheLocationStatus { engine, phase, message: why, ..Default::default() });
         inputs.scope().may_choose(&location.spec.cluster)
     });
@@ -170,7 +173,8 @@ fn serves_administrator(inputs: &Inputs<'_>, next: &Plan, cluster: &String) -> b
 }
 
 fn outside(inputs: &Inputs<'_>, next: &Plan) -> Vec<OutsidePlace> {
-    let (scope, mut found) = (inputs.scope(), Vec::new());
+    let scope = inputs.scope();
+    let mut found = Vec::new();
     let place = |kind: &str, cluster: &String, reason: String| OutsidePlace {
         kind: kind.to_owned(),
         cluster: cluster.clone(),

@@ -54,7 +54,8 @@ pub(super) fn confirm(inputs: &Inputs<'_>, next: &mut Plan) {
     let Some(hold) = &mut next.status.write_hold else { return };
     let mut waiting = Vec::new();
     for (name, WorkById(work)) in &next.assignments {
-        let (cluster, reported) = (inputs.clusters.get(name), report(inputs, name, work));
+        let cluster = inputs.clusters.get(name);
+        let reported = report(inputs, name, work);
         let why = || {
             let too_old = cluster.and_then(|it| features::cluster_too_old(it, &features::needed(work)));
             too_old.unwrap_or_else(|| "a file is open for writing, or there is no answer".to_owned())
@@ -98,7 +99,9 @@ pub(crate) fn breakage(
     storages: &BTreeMap<String, Storage>,
 ) -> Option<String> {
     mount.status.as_ref().filter(|it| matches!(it.phase, DatasetMountPhase::Mounted | DatasetMountPhase::Mounting))?;
-    let (status, cluster, endpoints) = (after.status.as_ref()?, &mount.spec.cluster, route::mount_endpoints(after));
+    let status = after.status.as_ref()?;
+    let cluster = &mount.spec.cluster;
+    let endpoints = route::mount_endpoints(after);
     if status.engine_in(cluster).is_none()
         && !mount.spec.read_only
         && writes::access(&after.spec.access_modes) != WriteAccess::None

@@ -20,7 +20,8 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
                 let Some(why) = refusal(&cache.sources, Access::Read) else { continue };
                 let at = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
                 if let Some(status) = at.ok().and_then(|at| next.cache_locations[at].status.as_mut()) {
-                    (status.phase, status.message) = (CachePhase::Failed.as_str().to_owned(), why.clone());
+                    status.phase = CachePhase::Failed.as_str().to_owned();
+                    status.message = why.clone();
                 }
                 let readers = inputs.mounts.iter().filter(|mount| mount.spec.cluster == *cluster);
                 refused_mounts.extend(readers.map(|mount| (mount, why.clone())));
@@ -37,7 +38,9 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
     for (mount, why) in refused_mounts {
         next.assignments.retain(|(_, work)| !matches!(&work.0, Work::Mount(work) if work.mount == mount.metadata.uid));
         if let Some(status) = next.mounts.get_mut(&mount.metadata.name) {
-            (status.phase, status.reason, status.message) = (DatasetMountPhase::Failed, Reason::Unset, why);
+            status.phase = DatasetMountPhase::Failed;
+            status.reason = Reason::Unset;
+            status.message = why;
         }
     }
 }

@@ -37,7 +37,8 @@ pub(super) fn can_mount(cluster: &Cluster) -> bool {
 pub(super) fn takes_precedence(first: &DatasetMount, second: &DatasetMount) -> bool {
     let rank = |mount: &DatasetMount| {
         let phase = mount.status.as_ref().map(|status| status.phase).unwrap_or_default();
-        let (is_mounted, has_failed) = (phase == DatasetMountPhase::Mounted, phase == DatasetMountPhase::Failed);
+        let is_mounted = phase == DatasetMountPhase::Mounted;
+        let has_failed = phase == DatasetMountPhase::Failed;
         (!is_mounted, has_failed, mount.metadata.creation_timestamp, mount.metadata.uid.clone())
     };
     rank(first) < rank(second)

@@ -110,7 +110,8 @@ fn assign_pinned(
             let root = pins::mounted_root(mount, pin);
             let work = Work::Mount(MountWork { pinned: true, ..read_only(inputs, next, mount, root, &pin.sources) });
             let reported = assign(inputs, next, mount, work, status);
-            (status.version, status.root) = (Some(pin.number), Some(root.clone()));
+            status.version = Some(pin.number);
+            status.root = Some(root.clone());
             once_readable(mount, pins.route(&mount.spec.cluster, pin.number), reported)
         }
     }

@@ -48,13 +48,15 @@ pub(super) fn explain(inputs: &Inputs<'_>, next: &mut Plan) {
                 // The cache locations are sorted by cluster.
                 let at = next.cache_locations.binary_search_by(|location| location.spec.cluster.cmp(cluster));
                 if let Some(status) = at.ok().and_then(|at| next.cache_locations[at].status.as_mut()) {
-                    (status.phase, status.message) = ("Pending".to_owned(), why.clone());
+                    status.phase = "Pending".to_owned();
+                    status.message = why.clone();
                 }
             }
             Work::Mount(work) => {
                 let mount = inputs.mounts.iter().find(|mount| mount.metadata.uid == work.mount);
                 if let Some(status) = mount.and_then(|mount| next.mounts.get_mut(&mount.metadata.name)) {
-                    (status.phase, status.message) = (DatasetMountPhase::Pending, why.clone());
+                    status.phase = DatasetMountPhase::Pending;
+                    status.message = why.clone();
                     status.reason = Reason::Unset;
                 }
             }

@@ -119,8 +119,8 @@ pub(super) fn ask<'a>(
 /// After a hub restore, has an agent compare a copy's claim with the hub's record. Returns a message while the
 /// comparison is outstanding.
 fn compare(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) -> Option<String> {
-    let (cluster, preconditions) =
-        (executor(inputs, home, features::CLAIMS), preconditions(inputs, &next.status, home, Preconditions::default()));
+    let cluster = executor(inputs, home, features::CLAIMS);
+    let preconditions = preconditions(inputs, &next.status, home, Preconditions::default());
     let id = format!("compare {}", inputs.registry.fleet.epoch);
     let request = ClaimRequest { id: &id, checks_removal: false };
     let waiting = format!("nothing is written to {} until cluster {cluster} has compared its claim", home.uri);
@@ -202,6 +202,10 @@ fn record(inputs: &Inputs<'_>, next: &mut Plan, home: &mut Home) {
             claims::lose(home, &problem.message, reported.has_known_files);
         }
         Some(_) => {}
-        None => (home.claim.recorded, home.claim.writing, home.claim.taken_over) = (write.hash, None, false),
+        None => {
+            home.claim.recorded = write.hash;
+            home.claim.writing = None;
+            home.claim.taken_over = false;
+        }
     }
 }

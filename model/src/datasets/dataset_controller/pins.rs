@@ -56,7 +56,8 @@ impl Pins<'_> {
 /// Resolves the version references of mounts, Placements and jobs, and marks those versions as in use.
 pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut Plan) -> Pins<'a> {
     let mut resolver = Resolver { inputs, plan: next, routes, chosen: BTreeMap::new() };
-    let (mut pins, mut placed) = (Pins::default(), BTreeMap::new());
+    let mut pins = Pins::default();
+    let mut placed = BTreeMap::new();
     let mut in_use: BTreeSet<u64> = inputs.jobs.iter().map(|job| job.version).collect();
     for mount in mountable::live(inputs).filter(|mount| !mount.spec.version.is_empty()) {
         let pin = resolver.mount(mount);
@@ -69,7 +70,8 @@ pub(super) fn resolve<'a>(inputs: &Inputs<'a>, routes: &Routes<'a>, next: &mut P
         // contains the reference, so that an edit of the Placement resolves it again.
         let id = format!("{}@{}", placement.metadata.uid, placement.spec.version);
         let known = next.status.placed_versions.get(&id).copied();
-        let (version, mut number) = (resolver.version(&placement.spec.version, known), known);
+        let version = resolver.version(&placement.spec.version, known);
+        let mut number = known;
         for cluster in &decision.clusters {
             let pin = version.clone().and_then(|version| resolver.serve(version, cluster, known.is_some()));
             number = number.or(pin.as_ref().ok().map(|pin| pin.number));

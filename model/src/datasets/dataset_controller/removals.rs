@@ -35,7 +35,8 @@ pub(crate) fn removal_problem(status: &DatasetStatus) -> Option<&str> {
 /// The preconditions that an agent must check before it removes a copy. Fails if the copy is known to overlap a source,
 /// a repository or a copy that stays.
 fn preconditions(inputs: &Inputs<'_>, status: &DatasetStatus, home: &Home) -> Result<Preconditions, String> {
-    let (meta, storage) = (&inputs.dataset.metadata, inputs.storages.get(&home.storage));
+    let meta = &inputs.dataset.metadata;
+    let storage = inputs.storages.get(&home.storage);
     let Some((storage, uri)) = storage.zip(Uri::parse(&home.uri).ok()) else { return Ok(Preconditions::default()) };
     let gone: Vec<String> = leaving(status).map(Home::id).collect();
     let own = overlaps::of_dataset(inputs.dataset, inputs.storages);
@@ -109,7 +110,8 @@ fn check(inputs: &Inputs<'_>, next: &mut Plan, home: &Home, request_id: &str) ->
 /// Assigns the removal of the copies in state `Removing`, and drops each from the status once it is removed. If a
 /// copy's place turns out to belong to someone else, its files stay and it is listed as untracked.
 pub(super) fn carry_out(inputs: &Inputs<'_>, next: &mut Plan) {
-    let (mut gone, mut stuck) = (Vec::new(), Vec::new());
+    let mut gone = Vec::new();
+    let mut stuck = Vec::new();
     let retired: Vec<Home> = next.status.homes.iter().filter(|it| it.state == HomeState::Removing).cloned().collect();
     for home in retired {
         match remove(inputs, next, &home) {

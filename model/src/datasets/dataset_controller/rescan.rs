@@ -193,7 +193,8 @@ pub fn scan_first(
         Ok(_) => not_scanned_message(status),
         Err(why) => Some(why),
     };
-    (scan.answered_time, scan.remark) = (Some(now), Some(version_remark(status, problem.as_deref())));
+    scan.answered_time = Some(now);
+    scan.remark = Some(version_remark(status, problem.as_deref()));
     None
 }
 

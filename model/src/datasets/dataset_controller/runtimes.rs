@@ -35,7 +35,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
         // the hub.
         clusters.retain(|cluster| index < registered.len() || Some(*cluster) != owner);
         let in_use = in_use(inputs);
-        let (scope, is_enabled) = (Scope { trusted: Some(runtime.is_trusted), ..inputs.scope() }, !clusters.is_empty());
+        let scope = Scope { trusted: Some(runtime.is_trusted), ..inputs.scope() };
+        let is_enabled = !clusters.is_empty();
         clusters.retain(|cluster| scope.may_use(cluster, runtime.cluster.is_some()));
         let mut refusal = (is_enabled && clusters.is_empty()).then(|| scope.refusal(runtime.cluster.as_deref()));
         // The best cluster that can run the engine becomes the primary. Others run it only if they use the dataset.
@@ -88,7 +89,8 @@ fn in_use<'a>(inputs: &Inputs<'a>) -> BTreeSet<&'a str> {
 
 /// The clusters that have the engine enabled, sorted so that the best primary cluster comes first.
 fn candidates<'a>(inputs: &Inputs<'a>, runtime: &Runtime, engine: &String) -> Vec<&'a str> {
-    let (status, in_use) = (inputs.dataset.status.as_ref(), in_use(inputs));
+    let status = inputs.dataset.status.as_ref();
+    let in_use = in_use(inputs);
     let primary = status.and_then(|status| status.engines.iter().find(|known| known.name == *engine));
     let mut clusters: Vec<_> = inputs.clusters.iter().collect();
     clusters.retain(|(name, cluster)| {
@@ -126,7 +128,8 @@ fn mounts(
     if let Some(other) = status.engine_in(cluster) {
         return Err(format!("{} already serves the dataset in {cluster}", other.name));
     }
-    let (dataset, mut mounts) = (inputs.dataset, EngineMount::of(inputs.dataset));
+    let dataset = inputs.dataset;
+    let mut mounts = EngineMount::of(inputs.dataset);
     if let (Sources::Own(_), Some(cutover)) = (&definition.sources, dataset.cutover()) {
         return Err(format!(
             "{} reads the sources in the spec, but the dataset was cut over to {}: undo the cutover to use it",

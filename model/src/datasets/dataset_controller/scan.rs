@@ -114,7 +114,8 @@ fn digests_at_sources(status: &DatasetStatus) -> Option<KnownDigests> {
 fn assign<'a>(inputs: &'a Inputs<'_>, next: &mut Plan, scan: &ScanWork, clusters: Vec<String>) -> Outcome<'a> {
     let dataset = inputs.dataset;
     let accepts_any_source = rescan::accepts_any_source(dataset);
-    let (mut notes, mut is_denied) = (Vec::new(), false);
+    let mut notes = Vec::new();
+    let mut is_denied = false;
     for cluster in clusters {
         let folders = FolderCheck {
             accepts_move: accepts_any_source,
@@ -174,7 +175,8 @@ fn may_be_reachable_elsewhere(inputs: &Inputs<'_>, status: &DatasetStatus, scan:
 }
 
 fn record(inputs: &Inputs<'_>, next: &mut Plan, scan: &ScanWork, outcome: Outcome<'_>) {
-    let (dataset, status) = (inputs.dataset, &mut next.status);
+    let dataset = inputs.dataset;
+    let status = &mut next.status;
     let has_ended = matches!(outcome, Outcome::Scanned { .. } | Outcome::UnexpectedlyEmpty);
     match outcome {
         Outcome::Scanned { cluster, version, report } => {
@@ -243,7 +245,8 @@ fn record_version(
         if report.has_rewrites {
             versions::record_rewrite(status);
         }
-        let (listed_as, cause) = (report.listed_as.as_deref(), rescan::cause(dataset));
+        let listed_as = report.listed_as.as_deref();
+        let cause = rescan::cause(dataset);
         versions::make_current(status, &Found { manifest: version, listed_as, cause, time: inputs.now });
     }
     status.observed_generation = dataset.metadata.generation;

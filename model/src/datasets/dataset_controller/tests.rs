@@ -395,7 +395,8 @@ fn unchanged_sources_keep_the_version_and_its_digests() {
     let mut world = World::new("s3://bucket/x", &["a"]);
     world.scanned();
     let status = world.dataset.status.as_mut().unwrap();
-    (status.root, status.digested) = (Some("digested".into()), true);
+    status.root = Some("digested".into());
+    status.digested = true;
     world.dataset.metadata.annotations.insert(rescan::REQUESTED.into(), "1".into());
     let next = list_again(&mut world, "r");
     assert_eq!((next.status.root.as_deref(), next.status.digested, next.status.files), (Some("digested"), true, 3));
@@ -584,7 +585,8 @@ fn registering_cluster_scans_and_caches_only_with_a_runtime() {
         let only = |id: String| id.split('/').next().unwrap().to_owned();
         work_by_cluster(next).into_iter().map(|(cluster, id)| (cluster.to_owned(), only(id))).collect()
     };
-    let (scan, cache) = ([("b".to_owned(), "scan".to_owned())], [("b".to_owned(), "cache".to_owned())]);
+    let scan = [("b".to_owned(), "scan".to_owned())];
+    let cache = [("b".to_owned(), "cache".to_owned())];
     for (uri, option) in [("s3://bucket/set", Some("access_key_id")), ("file:///data", None)] {
         let mut world = World::new(uri, &["a", "b"]);
         world.dataset.metadata.labels.insert(registration::CLUSTER_LABEL.to_owned(), "b".to_owned());
@@ -682,7 +684,8 @@ fn directory_that_became_empty_keeps_its_version_until_a_scan_is_requested() {
 fn first_scan_moves_on_from_a_cluster_that_cannot_reach_the_server() {
     let mut world = World::new("s3://bucket/x", &["a", "b"]);
     let problem = Some(Problem { reason: Reason::Unreachable, message: "no route".into(), retrying: true });
-    let (request, skipped) = ("/".to_owned(), String::new());
+    let request = "/".to_owned();
+    let skipped = String::new();
     let report = ScanReport { generation: 1, request, found: None, problem, skipped, ..ScanReport::default() };
     world.add_report("a", "scan", Report::Scan(report));
     world.scanned_by("b");

@@ -32,7 +32,8 @@ pub(super) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl Fn
         return;
     };
     let Some(last) = status.source_cluster.clone() else { return };
-    let (cluster, work) = (scanner(&work.sources).unwrap_or(last), Work::Watch(work));
+    let cluster = scanner(&work.sources).unwrap_or(last);
+    let work = Work::Watch(work);
     if let Some(Report::Watch(report)) = report(inputs, &cluster, &work) {
         let paths = report.read(&mut status.scan.queue_cursor);
         if !paths.is_empty() {
@@ -51,7 +52,8 @@ pub(super) fn read_queues(inputs: &Inputs<'_>, next: &mut Plan, scanner: impl Fn
 
 /// Assigns the folder watches and the polls that the dataset's followers need.
 pub(super) fn plan(inputs: &Inputs<'_>, next: &mut Plan) {
-    let (watchers, mut wanted) = (watchers(inputs, &next.status), Vec::new());
+    let watchers = watchers(inputs, &next.status);
+    let mut wanted = Vec::new();
     for follower in inputs.followers.iter().filter(|it| hold::is_active(it)) {
         wanted.extend(watchers.folders());
         wanted.extend(follower.status.as_ref().and_then(|status| watchers.polls(follower, status)).unwrap_or_default());

@@ -15,7 +15,8 @@ pub(super) fn update(state: &mut State<'_>, chosen: &[String]) -> Option<Version
         // way.
         state.protection.busy_files.take_if(|_| !state.has_read_source);
         alarm::note_new_version(state, chosen, &accepted);
-        (state.protection.version, state.protection.files) = (accepted.number, accepted.files);
+        state.protection.version = accepted.number;
+        state.protection.files = accepted.files;
     }
     Some(accepted)
 }

@@ -28,7 +28,8 @@ pub(super) fn has_refused(task: &CopyTask) -> bool {
 /// Records the baseline against which later passes are compared. Call it before `version` becomes the accepted version.
 pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version: &Version) {
     let is_unattended = state.has_read_source || chosen.iter().any(|storage| state.is_followed(storage));
-    let (now, protection) = (state.inputs.now, &mut state.protection);
+    let now = state.inputs.now;
+    let protection = &mut state.protection;
     protection.previous = if is_unattended { protection.version } else { 0 };
     let mut peak = protection.peak.unwrap_or_default();
     if peak.files == protection.files {
@@ -44,7 +45,9 @@ pub(super) fn note_new_version(state: &mut State<'_>, chosen: &[String], version
 
 /// Sets how many files a rule's sync into a Storage may replace or remove.
 pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mut DataMigrate) {
-    let (protection, home, spec) = (&state.protection, state.mirror(storage), &mut operation.spec);
+    let protection = &state.protection;
+    let home = state.mirror(storage);
+    let spec = &mut operation.spec;
     let half = |files: u64| (files > 0).then(|| (files / 2).max(FEW_FILES));
     let files = home.map_or(0, |home| home.files);
     match need {
@@ -74,7 +77,9 @@ pub(super) fn limit(state: &State<'_>, storage: &str, need: Need, operation: &mu
 
 /// The alarm's message: what a task has refused, the command that accepts the change, and the command that rolls back.
 pub(super) fn describe(state: &State<'_>, task: &CopyTask) -> String {
-    let (meta, status, storage) = (&state.dataset.metadata, state.status(), &task.storage);
+    let meta = &state.dataset.metadata;
+    let status = state.status();
+    let storage = &task.storage;
     let name = &meta.name;
     let (fact, _) = task.message.split_once("; ").unwrap_or((&task.message, ""));
     let own = state.mirror(storage);

@@ -81,7 +81,8 @@ impl Choice {
         } else {
             "the rule selects no others".to_owned()
         };
-        let (found, wanted) = (self.storages.len(), request.spec.copies);
+        let found = self.storages.len();
+        let wanted = request.spec.copies;
         (!self.is_enough(request)).then(|| format!("only {found} of {wanted} copies have a Storage ({why})"))
     }
 }
@@ -235,7 +236,8 @@ fn candidates<'a>(state: &mut State<'a>, request: &Request) -> (Vec<Candidate<'a
 
     let beside_source = source_domains(state, spread_by, &sites, &found);
     let rank = |it: &Candidate<'_>| {
-        let (spec, used) = (&it.storage.spec, (inputs.used_bytes)(it.name()));
+        let spec = &it.storage.spec;
+        let used = (inputs.used_bytes)(it.name());
         // A rule prefers Storages that already have a copy. A drain avoids them, so that the number of copies stays the
         // same.
         let has_any = state.status().homes.iter().any(|home| home.storage == *it.name());

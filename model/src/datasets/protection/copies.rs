@@ -62,7 +62,8 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
         if let Some(need) = need {
             tasks::start(state, storage, rules.first().map_or("", |rule| &rule.name), need);
         }
-        let (is_complete, is_away) = (sync_state == SyncState::Complete, state.is_away(storage));
+        let is_complete = sync_state == SyncState::Complete;
+        let is_away = state.is_away(storage);
         let is_routine = is_complete && need != Some(Need::Source);
         let unmet = match need {
             _ if is_away => None,
@@ -80,7 +81,9 @@ pub(super) fn plan(state: &mut State<'_>, requests: &[Request], choices: &[Choic
 fn update_restore_points(state: &mut State<'_>, requests: &[Request]) {
     let keep = requests.iter().filter(|request| request.follows()).map(|request| request.spec.keep_seconds()).max();
     let is_in_trouble = state.protection.alarm.is_some() || state.status().source_problem().is_some();
-    let (inputs, accepted, status) = (state.inputs, state.protection.version, state.status_mut());
+    let inputs = state.inputs;
+    let accepted = state.protection.version;
+    let status = state.status_mut();
     match keep {
         Some(keep_seconds) => {
             restore_points::record(status, Some(Policy { accepted, keep_seconds }), inputs.now);

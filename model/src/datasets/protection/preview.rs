@@ -19,12 +19,14 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
     let others = inputs.rules.iter().copied().filter(|other| other.metadata.name != rule.metadata.name);
     let rules: Vec<&CopyRule> = others.chain([rule]).collect();
     let inputs = &Inputs { rules: &rules, ..*inputs };
-    let (mut state, request) = (State::new(inputs, inputs.dataset.clone()), Request::of(rule));
+    let mut state = State::new(inputs, inputs.dataset.clone());
+    let request = Request::of(rule);
     let choice = choice::choose(&mut state, &request);
     let sites = Sites::new(&state.dataset, inputs.storages, inputs.clusters);
     let prices = Prices { sites, links, verify: MigrateVerify::default() };
     let storages = choice.storages.iter().filter_map(|name| inputs.storages.get(name));
-    let (status, name) = (state.status(), &request.name);
+    let status = state.status();
+    let name = &request.name;
     let of_others =
         state.protection.rules.iter().filter(|other| other.rule != *name).flat_map(|it| it.storages.clone());
     let chosen: Vec<String> = of_others.chain(choice.storages.clone()).collect();
@@ -46,12 +48,14 @@ pub fn preview(inputs: &Inputs<'_>, rule: &CopyRule, links: &BTreeMap<String, Li
 
 #[allow(clippy::cast_precision_loss, reason = "an estimate")]
 fn planned(state: &State<'_>, request: &Request, prices: &Prices<'_>, storage: &Storage) -> PlannedCopy {
-    let (status, mirror) = (state.status(), state.mirror(&storage.metadata.name));
+    let status = state.status();
+    let mirror = state.mirror(&storage.metadata.name);
     let bytes = if mirror.is_some_and(|home| status.has_current(home)) { 0 } else { status.total_bytes };
     let cost = || {
         let sources = route::sources_to_copy(&state.dataset, state.inputs.storages);
         let route = route::choose(&sources, storage, state.inputs.clusters, request.scope(&state.inputs)).ok()?;
-        let (mut plan, payload) = (MigratePlan::default(), Payload::of_totals(bytes, status.files));
+        let mut plan = MigratePlan::default();
+        let payload = Payload::of_totals(bytes, status.files);
         prices.fill(&mut plan, &route, storage, &prices.through_agent(&route, payload, payload), status.files);
         plan.cost
     };

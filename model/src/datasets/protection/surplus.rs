@@ -64,13 +64,15 @@ pub(super) fn is_given_up_by(state: &State<'_>, home: &Home, rule: &str, chosen:
 /// Records why a drain cannot finish. Only the first reason is kept.
 fn hold_up_drain(state: &mut State<'_>, unmet: Unmet) {
     if state.protection.drain_problem.is_none() {
-        (state.protection.drain_problem, state.protection.drain_stalled) = (Some(unmet.message), unmet.needs_user);
+        state.protection.drain_problem = Some(unmet.message);
+        state.protection.drain_stalled = unmet.needs_user;
     }
 }
 
 /// Sets `surplus_time` on the copies with these ids, and clears it on all others. Returns the marked copies.
 fn mark(state: &mut State<'_>, ids: &[String]) -> Vec<Home> {
-    let (now, homes) = (state.inputs.now, &mut state.status_mut().homes);
+    let now = state.inputs.now;
+    let homes = &mut state.status_mut().homes;
     for home in homes.iter_mut() {
         let since = home.keeping.surplus_time.map_or(now, |time| time.min(now));
         home.keeping.surplus_time = if ids.contains(&home.id()) { Some(since) } else { None };
@@ -90,7 +92,8 @@ fn obstacle(state: &State<'_>, home: &Home) -> Option<String> {
 /// Why the copies in the chosen Storages cannot replace a surplus copy yet. Starts a verification of the newest of them
 /// if it was not verified recently.
 fn not_replaced(state: &mut State<'_>, home: &Home, chosen: &[String]) -> Option<Unmet> {
-    let (status, now) = (state.status(), state.inputs.now);
+    let status = state.status();
+    let now = state.inputs.now;
     let staying = || chosen.iter().filter_map(|name| state.mirror(name));
     let Some(newest) = staying().max_by_key(|it| it.keeping.protected_time) else {
         return Some(Unmet::for_now("copying"));

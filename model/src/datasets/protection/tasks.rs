@@ -89,13 +89,16 @@ fn operation<'a>(state: &State<'a>, task: &CopyTask) -> Option<&'a DataMigrate> 
 
 fn fail(task: &mut CopyTask, reason: Reason, message: &str, version: u64, now: Timestamp) {
     task.retry_time = now.checked_add(BACKOFF.delay_after(task.failures)).ok();
-    (task.failures, task.failed_version) = (task.failures.saturating_add(1), version);
-    (task.reason, task.message) = (reason, message.to_owned());
+    task.failures = task.failures.saturating_add(1);
+    task.failed_version = version;
+    task.reason = reason;
+    task.message = message.to_owned();
 }
 
 /// Records the results of the operations that have ended.
 pub(super) fn collect(state: &mut State<'_>) {
-    let (now, version) = (state.inputs.now, state.status().version);
+    let now = state.inputs.now;
+    let version = state.status().version;
     let mut tasks = std::mem::take(&mut state.protection.tasks);
     for task in tasks.iter_mut().filter(|task| task.running) {
         let found = operation(state, task);
@@ -133,7 +136,8 @@ pub(super) fn collect(state: &mut State<'_>) {
 /// Cancels the operations that are stuck, that face an outage, or whose Storage is no longer chosen. Drops the tasks of
 /// Storages that are no longer chosen, unless the Storage is still to be avoided.
 pub(super) fn prune(state: &mut State<'_>, chosen: &[String]) {
-    let (inputs, version) = (state.inputs, state.status().version);
+    let inputs = state.inputs;
+    let version = state.status().version;
     let mut tasks = std::mem::take(&mut state.protection.tasks);
     for task in tasks.iter_mut().filter(|task| task.running) {
         let Some(running) = operation(state, task).filter(|operation| !operation.spec.common.cancel) else { continue };
@@ -167,7 +171,8 @@ pub(super) fn start(state: &mut State<'_>, storage: &str, rule: &str, need: Need
         return;
     }
     // Operations that succeed and still leave the copy incomplete must not follow each other for ever.
-    let (status, now) = (state.status(), state.inputs.now);
+    let status = state.status();
+    let now = state.inputs.now;
     let versions = status.kept_versions().count() + status.restore_points().count();
     if task.runs as usize > 2 * versions + STALLED_AFTER as usize
         && let Some(task) = state.protection.tasks.iter_mut().find(|task| task.storage == storage)
@@ -216,7 +221,8 @@ fn urgency(state: &State<'_>, storage: &str, need: Need) -> Urgency {
 }
 
 fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgency: Urgency) -> DataMigrate {
-    let (meta, home) = (&state.dataset.metadata, state.mirror(storage));
+    let meta = &state.dataset.metadata;
+    let home = state.mirror(storage);
     let dataset = DatasetRef { name: meta.name.clone(), ..DatasetRef::default() };
     let target = StorageRef { name: storage.to_owned(), path: state.path(storage).unwrap_or_default() };
     let mut spec = DataMigrateSpec {
@@ -236,7 +242,11 @@ fn new_operation(state: &State<'_>, storage: &str, rule: &str, need: Need, urgen
     match need {
         Need::Source => {}
         Need::Version(number) | Need::Import(number) => spec.version = number.to_string(),
-        Need::Verification => (spec.mode, spec.repair, spec.keep_foreign) = (MigrateMode::Verify, true, false),
+        Need::Verification => {
+            spec.mode = MigrateMode::Verify;
+            spec.repair = true;
+            spec.keep_foreign = false;
+        }
     }
     if let Some(rule) = state.inputs.rules.iter().find(|it| it.metadata.name == rule) {
         apply_options(&rule.spec, state.inputs.storages.get(storage), &mut spec);
@@ -284,8 +294,10 @@ fn task_of<'a>(status: &'a mut DatasetStatus, storage: &str) -> &'a mut CopyTask
 
 /// Records that an operation was created. Returns the name of the task's previous operation, which is no longer needed.
 pub fn started(status: &mut DatasetStatus, start: &Start) -> String {
-    let (task, spec) = (task_of(status, &start.storage), &start.operation.spec);
-    (task.running, task.retry_time) = (true, None);
+    let task = task_of(status, &start.storage);
+    let spec = &start.operation.spec;
+    task.running = true;
+    task.retry_time = None;
     task.reads_source = spec.mode == MigrateMode::Sync && spec.version.is_empty();
     task.runs += u32::from(task.failures == 0);
     std::mem::replace(&mut task.operation, start.operation.metadata.name.clone())

@@ -115,7 +115,8 @@ impl World {
     /// Ends the running operations with this failure, or as agents would.
     fn finish(&mut self, failure: Option<&str>) {
         self.now += SignedDuration::from_millis(1);
-        let (now, status) = (self.now, self.dataset.status.as_mut().unwrap());
+        let now = self.now;
+        let status = self.dataset.status.as_mut().unwrap();
         for operation in self.operations.iter_mut().filter(|operation| operation.status.is_none()) {
             let phase = if failure.is_some() { OperationPhase::Failed } else { OperationPhase::Complete };
             let reason = failure.map_or(Reason::Synced, Reason::from);
@@ -140,8 +141,10 @@ impl World {
                 let mut kept = [&home.kept[..], std::slice::from_ref(&home.root)].concat();
                 kept.retain(|root| crate::copies::kept::is_requested(&before, home, root));
                 home.kept = kept;
-                (home.root, home.files, home.state, home.verified_time) =
-                    (version.root, version.files, HomeState::Ready, now);
+                home.root = version.root;
+                home.files = version.files;
+                home.state = HomeState::Ready;
+                home.verified_time = now;
             }
         }
     }
@@ -177,7 +180,8 @@ impl World {
     }
 
     fn change_source(&mut self, files: u64) {
-        let (time, number) = (self.now, self.status().version + 1);
+        let time = self.now;
+        let number = self.status().version + 1;
         let version = json!({ "number": number, "root": format!("r{number}"), "files": files, "time": time });
         let status = self.status();
         status.versions.push(serde_json::from_value(version).unwrap());
@@ -244,8 +248,8 @@ fn a_surplus_copy_stays_while_a_follower_writes_to_it() {
     let mut world = World::protected();
     let spec = json!({ "to": { "storage": { "name": "two" } }, "mode": "sync", "follow": {} });
     world.operations.push(DataMigrate::from_value(&json!({ "spec": spec, "status": {} })).unwrap());
-    (world.rule.spec.copies, world.rule.spec.storages) =
-        (1, serde_json::from_value(json!({ "names": ["one"] })).unwrap());
+    world.rule.spec.copies = 1;
+    world.rule.spec.storages = serde_json::from_value(json!({ "names": ["one"] })).unwrap();
     assert_eq!((world.settle(), world.homes()), (vec![], vec!["one Ready".to_owned(), "two Ready".to_owned()]));
     world.operations.pop();
     assert_eq!((world.after(1), world.homes()[1].clone()), (vec!["verify one".to_owned()], "two Removing".to_owned()));
@@ -392,7 +396,8 @@ fn a_copy_whose_pass_lost_the_source_is_left_alone() {
         assert_eq!(world.step(), ["sync one"]);
         world.finish(Some("SourceUnreadable"));
         let home = &mut world.status().homes[0];
-        (home.state, home.kept) = (HomeState::Incomplete, kept.iter().map(ToString::to_string).collect());
+        home.state = HomeState::Incomplete;
+        home.kept = kept.iter().map(ToString::to_string).collect();
         world.lose_source();
         assert_eq!(world.after(30 * 24 * 60), [""; 0]);
         assert!(world.problem().contains("stays as it is"), "{}", world.problem());
@@ -455,7 +460,8 @@ fn the_plan_names_the_copies_and_restore_points_that_a_change_gives_up() {
     let mut world = World::protected();
     world.change_source(10);
     world.after(1);
-    (world.rule.spec.copies, world.rule.spec.keep) = (1, Some("0".into()));
+    world.rule.spec.copies = 1;
+    world.rule.spec.keep = Some("0".into());
     let plan = preview(&world.inputs(&[], &[]), &world.rule, &BTreeMap::new());
     assert_eq!((plan.removes, plan.restore_points, plan.expiring_restore_points), (vec!["two".to_owned()], 1, 1));
 }

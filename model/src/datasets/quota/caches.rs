@@ -70,7 +70,8 @@ pub fn limit(inputs: &Inputs<'_>, plan: &mut Plan) -> Shares {
         let mut share = inputs.previous.get(&cluster).cloned().unwrap_or_default();
         let others = reserved.saturating_sub(share.bytes);
         if let Err(needed) = resize(inputs, &plan.status, &cluster, work, others, &mut share) {
-            let (needed, limit) = (human_bytes(needed), inputs.limit.describe("cacheBytes"));
+            let needed = human_bytes(needed);
+            let limit = inputs.limit.describe("cacheBytes");
             let message = format!(
                 "OverQuota: there is no room for {needed}, as {limit}: remove other Placements or mounts, or have the \
                  quota raised"
@@ -115,7 +116,8 @@ fn resize(
     let placed = if needed <= available { needed } else { share.bytes };
     let read = if is_read { work.quota_bytes.unwrap_or(whole) } else { report.map_or(0, held).min(share.bytes) };
     let wanted = placed.max(read).min(whole);
-    (share.bytes, share.is_short) = (wanted.min(available), wanted.max(needed) > available);
+    share.bytes = wanted.min(available);
+    share.is_short = wanted.max(needed) > available;
     if share.bytes < whole {
         work.quota_bytes = Some(share.bytes);
     }
@@ -148,9 +150,12 @@ fn refuse(work: &mut CacheWork, status: Option<&mut CacheLocationStatus>, messag
             }
         }
     }
-    (work.on_demand, work.pinned, work.paths) = (true, false, Vec::new());
+    work.on_demand = true;
+    work.pinned = false;
+    work.paths = Vec::new();
     for version in &mut work.versions {
-        (version.on_demand, version.paths) = (true, Vec::new());
+        version.on_demand = true;
+        version.paths = Vec::new();
     }
 }
 
@@ -189,7 +194,8 @@ mod tests {
     // Promise: limits/cached
     #[test]
     fn a_placement_gets_all_or_nothing_and_keeps_it_when_the_limit_falls() {
-        let (work, shares) = (CacheWork::default(), &mut Shares::new());
+        let work = CacheWork::default();
+        let shares = &mut Shares::new();
         assert_eq!(planned(&work, 119, shares, None), [(true, None), (false, Some(0))]);
         assert!(shares["b"].is_short && !shares["a"].is_short);
         assert_eq!(planned(&work, 120, shares, None), [(true, None); 2]);
@@ -199,7 +205,8 @@ mod tests {
     // Promise: limits/cached
     #[test]
     fn readers_get_what_is_left() {
-        let (work, shares) = (CacheWork { on_demand: true, ..CacheWork::default() }, &mut Shares::new());
+        let work = CacheWork { on_demand: true, ..CacheWork::default() };
+        let shares = &mut Shares::new();
         for bytes in [100, 0] {
             assert_eq!(planned(&work, bytes, shares, None), [(false, None), (false, Some(40))]);
         }
@@ -208,9 +215,11 @@ mod tests {
     // Promise: limits/cached
     #[test]
     fn paths_count_with_their_reported_size_even_after_their_refusal() {
-        let (work, shares) = (CacheWork { paths: vec!["p".into()], ..CacheWork::default() }, &mut Shares::new());
+        let work = CacheWork { paths: vec!["p".into()], ..CacheWork::default() };
+        let shares = &mut Shares::new();
         assert_eq!(planned(&work, 30, shares, None), [(true, Some(0)); 2]);
-        let (phase, paths_digest) = (CachePhase::Filling, work.paths_digest());
+        let phase = CachePhase::Filling;
+        let paths_digest = work.paths_digest();
         let report = CacheReport { phase, paths_digest, total_bytes: 20, ..CacheReport::default() };
         for report in [Some(&report), None] {
             assert_eq!(planned(&work, 30, shares, report), [(true, Some(20)), (false, Some(0))]);

@@ -42,13 +42,15 @@ pub fn allow(usage: &Usage<'_>, request: Request) -> Allowance {
     // tagging and rewriting its files.
     let excess = if keeps_versions { usage.stored.saturating_sub(usage.limit.bytes) } else { 0 };
     let own = before.saturating_sub(excess);
-    let (growth, free) = (after.saturating_sub(own), usage.limit.bytes.saturating_sub(usage.stored));
+    let growth = after.saturating_sub(own);
+    let free = usage.limit.bytes.saturating_sub(usage.stored);
     if let Some(spare) = free.saturating_sub(usage.reserved).checked_sub(growth) {
         let reserved = growth + (after / 8).max(HEADROOM).min(spare / 8);
         return Allowance { bytes: own.saturating_add(reserved), reserved, refusal: None };
     }
     let refusal = (is_listed && growth > free).then(|| {
-        let (limit, stored) = (usage.limit.describe("storageBytes"), human_bytes(usage.stored));
+        let limit = usage.limit.describe("storageBytes");
+        let stored = human_bytes(usage.stored);
         format!("{limit}, and {stored} are in use: remove copies or tags (`fluvial dataset remove-copy`, `fluvial dataset untag`), or have the quota raised")
     });
     Allowance { bytes: own, reserved: 0, refusal }

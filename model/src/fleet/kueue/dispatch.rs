@@ -143,7 +143,8 @@ impl Inputs<'_> {
         total.missing_bytes = total.missing_bytes.saturating_add(one.missing_bytes);
         total.relayed |= one.relayed;
         total.room_bytes = one.room_bytes;
-        (total.seconds, total.cost) = (sum(total.seconds, one.seconds), sum(total.cost, one.cost));
+        total.seconds = sum(total.seconds, one.seconds);
+        total.cost = sum(total.cost, one.cost);
         total.reasons.push(format!("{claim}: {}", one.reasons.join(", ")));
         Ok(())
     }
@@ -153,7 +154,8 @@ type Rankings = BTreeMap<(String, Option<u64>), Vec<Candidate>>;
 
 /// An on-demand Placement, which gives a cluster the claim for a dataset without prefetching anything.
 fn placement(dataset: &Dataset, version: Option<u64>, cluster: &str, choice: &ClusterChoice) -> Placement {
-    let (meta, tolerations) = (&dataset.metadata, choice.tolerations.clone());
+    let meta = &dataset.metadata;
+    let tolerations = choice.tolerations.clone();
     let version = version.map(|number| number.to_string()).unwrap_or_default();
     let name = short_hash(&format!("{}@{version}/{cluster}/{}", meta.name, tolerations.join(",")), 16);
     let spec = PlacementSpec {
@@ -180,7 +182,8 @@ pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
         tolerations: inputs.workload.list(TOLERATE).map(str::to_owned).collect(),
         ..ClusterChoice::default()
     };
-    let (mut workers, mut rankings) = (Vec::new(), Rankings::new());
+    let mut workers = Vec::new();
+    let mut rankings = Rankings::new();
     for (name, cluster) in inputs.workers {
         let mut worker = Worker {
             name: name.clone(),
@@ -190,7 +193,8 @@ pub fn rank(inputs: &Inputs<'_>) -> Result<Option<Vec<Worker>>, String> {
         };
         for claim in &claims {
             if let Err(why) = inputs.add(&mut worker, claim, &choice, &mut rankings) {
-                (worker.total.fits, worker.total.reasons) = (false, vec![format!("{claim}: {why}")]);
+                worker.total.fits = false;
+                worker.total.reasons = vec![format!("{claim}: {why}")];
                 worker.placements.clear();
                 break;
             }
@@ -300,14 +304,16 @@ mod tests {
         assert_eq!(next(&workers, "a", true), "a c");
         assert_eq!(next(&workers, "a c b", true), "a c b");
         assert_eq!(next(&workers, "d gone", false), "a");
-        (workers[0].total.fits, workers[0].is_suspect) = (false, true);
+        workers[0].total.fits = false;
+        workers[0].is_suspect = true;
         assert_eq!(next(&workers, "a", false), "a c");
     }
 
     #[test]
     fn workloads_without_datasets_spread_over_more_workers_than_kueue_takes() {
         let workers = (0..100).map(|number| (number.to_string(), String::new())).collect();
-        let (one, other) = (nominate_all(&workers, "one"), nominate_all(&workers, "other"));
+        let one = nominate_all(&workers, "one");
+        let other = nominate_all(&workers, "other");
         assert!(one.len() == MAX_NOMINATED && one != other, "{one:?}");
     }
 }

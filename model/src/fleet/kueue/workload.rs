@@ -51,7 +51,8 @@ fn text(value: &Value) -> String {
 impl Workload {
     /// Parses a Workload object. `None` unless the Workload holds quota and has a pending check.
     pub fn waiting(object: &Value) -> Option<Self> {
-        let (spec, status) = (&object["spec"], &object["status"]);
+        let spec = &object["spec"];
+        let status = &object["status"];
         let condition =
             |kind: &str| items(&status["conditions"]).find(|it| it["type"] == kind && it["status"] == "True");
         let reserved = condition("QuotaReserved")?;

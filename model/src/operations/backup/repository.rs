@@ -99,7 +99,8 @@ pub fn step(inputs: &Inputs<'_>) -> Plan {
 
 /// The namespaces that have snapshots in the repository without being granted it, each with the refusal message.
 fn outside(inputs: &Inputs<'_>, status: &BackupRepositoryStatus) -> BTreeMap<String, String> {
-    let (grants, BackupRepository { metadata, spec, .. }) = (&*inputs.registry.grants, inputs.repository);
+    let grants = &*inputs.registry.grants;
+    let BackupRepository { metadata, spec, .. } = inputs.repository;
     let is_local = endpoint(inputs.repository).is_some_and(|it| it.uri.is_local()) && !spec.cluster.is_empty();
     let mut needs = vec![Need::Repository(metadata.name.clone())];
     if is_local {
@@ -190,7 +191,8 @@ fn fold(inputs: &Inputs<'_>, status: &mut BackupRepositoryStatus, work: &Reposit
         RepositoryTask::Prune { .. } => {
             status.prune_handled = handled(&work.request);
             if report.found.is_some() {
-                (status.last_prune_time, status.restored_generation) = (Some(inputs.now), None);
+                status.last_prune_time = Some(inputs.now);
+                status.restored_generation = None;
             }
         }
         RepositoryTask::Check { read_data } => {

@@ -85,7 +85,8 @@ pub fn over_quota(inputs: &Inputs<'_>, message: String) -> Plan {
     let Some((cluster, work)) = inputs.assigned else {
         return finish(inputs, status, OperationPhase::Failed, Reason::OverQuota, &message);
     };
-    (status.operation.reason, status.operation.message) = (Reason::OverQuota, message);
+    status.operation.reason = Reason::OverQuota;
+    status.operation.message = message;
     let mut work = work.clone();
     work.copy.cancel = true;
     Plan { status, assignment: Some((cluster.to_owned(), work)), dataset: None, remove_finalizer: false }
@@ -103,7 +104,8 @@ fn finish(
 }
 
 fn begin(inputs: &Inputs<'_>, mut status: DataRestoreStatus) -> Plan {
-    let (spec, earlier_problem) = (&inputs.operation.spec, status.operation.problem.take());
+    let spec = &inputs.operation.spec;
+    let earlier_problem = status.operation.problem.take();
     let fail =
         |status, reason: Reason, message: String| finish(inputs, status, OperationPhase::Failed, reason, &message);
     let Some((repository, endpoint)) =
@@ -205,8 +207,10 @@ fn restore_work(
 
 /// The preconditions of the restore: the places that the target must not overlap and, for a new copy, its claim.
 fn preconditions(inputs: &Inputs<'_>, storage: &Storage, endpoint: &Endpoint) -> Result<Preconditions, String> {
-    let (spec, meta) = (&inputs.operation.spec, &inputs.operation.metadata);
-    let (dataset, origin) = ((&*meta.namespace, &*spec.dataset), spec.origin(&meta.namespace));
+    let spec = &inputs.operation.spec;
+    let meta = &inputs.operation.metadata;
+    let dataset = (&*meta.namespace, &*spec.dataset);
+    let origin = spec.origin(&meta.namespace);
     // A restore into a directory may overlap the dataset's own source, so that lost files can be put back there.
     let is_own_source = |it: &overlaps::Occupant| {
         it.role == Role::Source
@@ -306,7 +310,8 @@ fn running(inputs: &Inputs<'_>, mut status: DataRestoreStatus, cluster: &str, wo
         ),
         MigratePhase::Discarded => {
             // The hub itself had the output removed, and recorded why in the status at that time.
-            let (reason, message) = (status.operation.reason.clone(), status.operation.message.clone());
+            let reason = status.operation.reason.clone();
+            let message = status.operation.message.clone();
             finish(inputs, status, OperationPhase::Failed, reason, &message)
         }
         MigratePhase::Failed if !stop && !cancelling => {
@@ -338,7 +343,8 @@ fn complete(
     status.operation.record_progress(Reason::CuttingOver, &report.copy.progress, None);
     let id: String = report.snapshot.as_ref().map_or("", |snapshot| &snapshot.id).chars().take(8).collect();
     let files = report.copy.result.as_ref().map(|result| result.files.clone()).unwrap_or_default();
-    let (is_incomplete, lacks) = (files.failed > 0, files.line());
+    let is_incomplete = files.failed > 0;
+    let lacks = files.line();
     let mut message = format!("snapshot {id} is restored and verified");
     if !lacks.is_empty() {
         message += &format!("; it lacks files: in its backup, {lacks}");

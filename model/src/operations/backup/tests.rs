@@ -509,7 +509,8 @@ fn rollback_ends_with_the_next_scan_but_a_restore_of_the_same_files_stays() {
     let mut world = world("s3://bucket/r", "");
     let mut scan_keeps_it = |files| {
         let status = world.dataset.status.as_mut().unwrap();
-        (status.files, status.scanned_root) = (files, Some("listed".into()));
+        status.files = files;
+        status.scanned_root = Some("listed".into());
         let (cluster, work) = world.restore(&restoring("st"), Some(&world.dataset), None, None).assignment.unwrap();
         let done =
             world.restore(&restoring("st"), Some(&world.dataset), Some((&cluster, &work)), Some(&restored(None)));
@@ -530,7 +531,8 @@ fn maintenance_leaves_a_cluster_that_does_not_answer() {
 #[test]
 fn a_backup_says_what_holds_it_up_until_it_goes_on() {
     let mut world = world("s3://bucket/r", "");
-    let (mut started, first) = (operation(), world.backup(&operation(), None, None));
+    let mut started = operation();
+    let first = world.backup(&operation(), None, None);
     let (cluster, work) = first.assignment.unwrap();
     started.status = Some(first.status);
     let mut reason_after = |world: &World, problem: Option<(&str, bool)>| {
@@ -552,7 +554,8 @@ fn a_backup_says_what_holds_it_up_until_it_goes_on() {
 fn a_backup_whose_copy_is_lost_goes_on_from_the_source() {
     let mut world = world("s3://bucket/r", "");
     let mut home = Home::new(&world.storages["st"], &Uri::parse("file:///homes/d").unwrap(), "", false, NOW);
-    (home.root, home.state) = ("listed".into(), HomeState::Ready);
+    home.root = "listed".into();
+    home.state = HomeState::Ready;
     world.dataset.status.as_mut().unwrap().homes.push(home);
     let mut started = operation();
     let scan = crate::kinds::operation::RequestedScan { answered_time: Some(NOW), ..Default::default() };

@@ -217,7 +217,8 @@ fn load_waits_for_the_changes_before_it_but_not_for_later_ones() {
     let mut world = world();
     let mut phase = |source_changes, listed_changes| {
         let known = world.dataset.as_mut().unwrap().status.as_mut().unwrap();
-        (known.scan.source_changes, known.scan.listed_changes) = (source_changes, listed_changes);
+        known.scan.source_changes = source_changes;
+        known.scan.listed_changes = listed_changes;
         world.phase().0
     };
     assert_eq!([phase(1, 0), phase(2, 1)], [OperationPhase::Pending, OperationPhase::Executing]);

@@ -58,7 +58,8 @@ fn usual(state: &State<'_>, prices: &Prices<'_>, sources: &[Source], target: &St
 
 /// Returns `usual` with its rate, unless an agent near the source or the target can copy from the same source for less.
 fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &Storage) -> (Route, Rate) {
-    let (source, mut rate) = (usual.source.clone(), prices.rate(&usual, target));
+    let source = usual.source.clone();
+    let mut rate = prices.rate(&usual, target);
     if usual.relay.as_ref().is_some_and(|relay| relay.cluster == state.inputs.operation.spec.through) {
         return (usual, rate);
     }
@@ -77,17 +78,16 @@ fn by_best_agent(state: &State<'_>, prices: &Prices<'_>, usual: Route, target: &
         {
             continue;
         }
-        let (own, alone) = (
-            Source { cluster: Some(name.clone()), ..source.clone() },
-            BTreeMap::from([(name.clone(), cluster.clone())]),
-        );
+        let own = Source { cluster: Some(name.clone()), ..source.clone() };
+        let alone = BTreeMap::from([(name.clone(), cluster.clone())]);
         let Ok(found) = route::direct(&[own], target, &alone, state.inputs.scope()) else { continue };
         let reasons =
             vec![format!("chosen: push from {} by {name}, which costs less than by {}", source.what, best.executor)];
         let found = Route { name: "push", source: source.clone(), reasons, ..found };
         let its = prices.rate(&found, target);
         if !its.is_unknown && (rate.is_unknown || its.per_gb < rate.per_gb) {
-            (best, rate) = (found, its);
+            best = found;
+            rate = its;
         }
     }
     // The route is not really local if the bytes travel: the cluster that lists a bucket may be far from the bucket.
@@ -174,7 +174,8 @@ pub(super) fn reason_to_wait(state: &State<'_>, prices: &Prices<'_>, rate: Rate,
             && peer.phase() != OperationPhase::Paused
     });
     copying.find_map(|peer| {
-        let (name, storage) = (&peer.metadata.name, peer.target()?);
+        let name = &peer.metadata.name;
+        let storage = peer.target()?;
         let (_, onward) = onward(state, prices, state.inputs.storages.get(storage)?, target)?;
         prices.saves(rate, onward).then(|| format!("waits for {name}, whose copy in {storage} will be cheaper to read"))
     })

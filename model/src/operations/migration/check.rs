@@ -130,7 +130,8 @@ fn describe_unchecked(home: &Home) -> Option<String> {
 
 /// A message that names the kept versions of a copy that have lost files. `None` if there are none.
 fn describe_loss(state: &State<'_>, dataset: &Dataset, home: &Home) -> Option<String> {
-    let (path, roots) = (home.keeping.damaged.values().next()?, Vec::from_iter(home.keeping.damaged.keys().cloned()));
+    let path = home.keeping.damaged.values().next()?;
+    let roots = Vec::from_iter(home.keeping.damaged.keys().cloned());
     Some(format!(
         "{storage} has lost files of {}, such as {path:?}: if another copy has them, run `fluvial {} {}@VERSION --to {storage}`",
         kept::describe(&state.known, &roots),
@@ -177,7 +178,8 @@ pub(super) fn check(
     repair: bool,
 ) -> Result<CheckedCopy, Next> {
     let private = private_stores::found(state);
-    let (inputs, copies) = (state.inputs, &mut state.status.copies);
+    let inputs = state.inputs;
+    let copies = &mut state.status.copies;
     let at = copies.iter().position(|copy| copy.uri == home.uri && copy.storage == home.storage).unwrap_or_else(|| {
         copies.push(CheckedCopy { storage: home.storage.clone(), uri: home.uri.clone(), ..CheckedCopy::default() });
         copies.len() - 1
@@ -203,7 +205,8 @@ pub(super) fn check(
     };
     let request = Request { dataset, target, uri, task: Task::Check, verify };
     let damaged = copy.report.as_ref().map_or(0, |report| report.failed);
-    let (prices, mut plan) = (cheapest::prices(state, dataset, verify), start::plan(&request, &route));
+    let prices = cheapest::prices(state, dataset, verify);
+    let mut plan = start::plan(&request, &route);
     let traffic = if route.source.endpoints.is_empty() && verify == MigrateVerify::ReadBack {
         Traffic { compared: Payload::of_totals(home.bytes, home.files), ..Traffic::default() }
     } else {
@@ -310,7 +313,8 @@ pub(super) fn ended(state: &mut State<'_>, work: &MigrateWork, report: &MigrateR
         return Next::Continue;
     };
     copy.repaired += files.count(FileReason::Repaired);
-    (copy.report, copy.message) = (files.clone().non_empty(), None);
+    copy.report = files.clone().non_empty();
+    copy.message = None;
     copy.result = match files.failed {
         0 => CheckResult::Intact,
         // Archived files cannot be read, so they count as neither intact nor damaged.

@@ -233,7 +233,8 @@ impl<'a> State<'a> {
 
     /// The dataset's copy at the target of a pass.
     pub(super) fn home_of(&mut self, work: &MigrateWork) -> Option<&mut Home> {
-        let (storage, uri) = (self.storage()?, work.target.uri.to_string());
+        let storage = self.storage()?;
+        let uri = work.target.uri.to_string();
         self.known
             .homes
             .iter_mut()
@@ -304,7 +305,8 @@ impl<'a> State<'a> {
 
     /// Makes a copied version the dataset's current version. A pass that has listed the sources also counts as a scan.
     pub(super) fn make_current(&mut self, work: &MigrateWork, report: &MigrateReport, version: &Version) {
-        let (is_first, found) = (self.known.root.is_none(), self.found(report, version));
+        let is_first = self.known.root.is_none();
+        let found = self.found(report, version);
         homes::make_current(&mut self.known, &found);
         derive_size_texts(&mut self.known);
         if let (None, Some(pass), Some(result)) = (&work.root, &work.pass, &report.result)
@@ -404,7 +406,8 @@ impl<'a> State<'a> {
     }
 
     pub(super) fn finish(&mut self, phase: OperationPhase, reason: Reason, message: &str) -> Next {
-        let (operation, now) = (&mut self.status.operation, self.inputs.now);
+        let operation = &mut self.status.operation;
+        let now = self.inputs.now;
         operation.finish(phase, reason, message, now);
         if phase == OperationPhase::Complete {
             operation.progress.bytes_per_second = operation.average_rate(now);

@@ -81,10 +81,12 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
 
 /// Fails the operation if a running mount or pod volume would stop working once the dataset has `status`.
 pub(super) fn check_mounts(state: &mut State<'_>, dataset: &Dataset, status: &DatasetStatus) -> Result<(), Next> {
-    let (inputs, after) = (state.inputs, Dataset { status: Some(status.clone()), ..dataset.clone() });
+    let inputs = state.inputs;
+    let after = Dataset { status: Some(status.clone()), ..dataset.clone() };
     for mount in inputs.mounts {
         if let Some(why) = hold::breakage(mount, dataset, &after, inputs.clusters, inputs.storages) {
-            let (directory, cluster) = (&mount.spec.directory, &mount.spec.cluster);
+            let directory = &mount.spec.directory;
+            let cluster = &mount.spec.cluster;
             let message = format!("the mount at {directory} in cluster {cluster} would stop working: {why}");
             return Err(state.fail(Reason::BreaksMount, &message));
         }
@@ -169,7 +171,8 @@ fn was_held(state: &State<'_>, work: &MigrateWork) -> bool {
 
 /// Handles a completed pass: switches the source if the pass has proved both ends equal, and otherwise waits or fails.
 pub(super) fn passed(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Next {
-    let (now, result) = (state.inputs.now, report.result.as_deref().cloned().unwrap_or_default());
+    let now = state.inputs.now;
+    let result = report.result.as_deref().cloned().unwrap_or_default();
     let seconds = deadline_seconds(state);
     let was_equal = matches!(work.task(), Task::Mirror { previous_root, .. } if *previous_root == state.status.root)
         && result.changes.is_empty()
@@ -328,7 +331,9 @@ fn switch(state: &mut State<'_>, work: &MigrateWork, result: &PassResult) -> Nex
     if !is_another_version {
         return state.finish(OperationPhase::Complete, Reason::CutOver, &message);
     }
-    (state.status.passes.result, state.status.operation.scan, state.known.write_hold) = (Some(message), None, None);
+    state.status.passes.result = Some(message);
+    state.status.operation.scan = None;
+    state.known.write_hold = None;
     await_scan(state)
 }
 

@@ -70,7 +70,9 @@ struct Round<'a> {
 }
 
 fn end(target: &mut TargetStatus, phase: OperationPhase, reason: Reason, message: &str) {
-    (target.phase, target.reason, target.message) = (phase, reason, message.to_owned());
+    target.phase = phase;
+    target.reason = reason;
+    target.message = message.to_owned();
 }
 
 fn part_of<'a>(parts: &[&'a DataMigrate], target: &TargetStatus) -> Option<&'a DataMigrate> {
@@ -124,8 +126,11 @@ impl Round<'_> {
             let Some(status) = part.status.clone() else { continue };
             let own = status.operation;
             target.message = own.full_message();
-            (target.phase, target.reason) = (own.phase, own.reason);
-            (target.progress, target.changes, target.root) = (own.progress, status.changes, status.root);
+            target.phase = own.phase;
+            target.reason = own.reason;
+            target.progress = own.progress;
+            target.changes = status.changes;
+            target.root = status.root;
             target.plan = status.plan.or(target.plan.take());
             if operation.follows() && target.phase.is_final() {
                 let follow = self.state.status.follow.get_or_insert_default();
@@ -181,8 +186,8 @@ impl Round<'_> {
             return Err(state.fail(reason.clone(), message));
         }
         let has_limit = spec.max_cost.is_some() || self.quotas.iter().any(|quota| quota.spec.monthly_cost.is_some());
-        (state.status.passes.round_time, state.status.passes.estimated) =
-            (Some(now), !has_limit && !spec.common.dry_run);
+        state.status.passes.round_time = Some(now);
+        state.status.passes.estimated = !has_limit && !spec.common.dry_run;
         self.targets = operation
             .targets()
             .map(|name| TargetStatus { storage: name.to_owned(), ..TargetStatus::default() })
@@ -210,10 +215,12 @@ impl Round<'_> {
             if let Some((plan, changes)) =
                 estimate.and_then(|it| tree::plan_onward(&self.state, prices, dataset, &self.targets[at], it))
             {
-                (self.targets[at].plan, self.targets[at].changes) = (Some(plan), changes);
+                self.targets[at].plan = Some(plan);
+                self.targets[at].changes = changes;
             }
         }
-        let (Inputs { operation, now, .. }, plan) = (self.state.inputs, summary::plan(&self.state, &self.targets));
+        let Inputs { operation, now, .. } = self.state.inputs;
+        let plan = summary::plan(&self.state, &self.targets);
         let over_quota =
             || self.quotas.iter().find_map(|quota| budget::charge(quota, &budget::cost_of(&plan), now).err());
         let refusal = budget::over_limit(&plan, operation.spec.max_cost).or_else(over_quota);
@@ -256,7 +263,8 @@ impl Round<'_> {
         }
         let mut message = summary::message(&self.targets);
         self.state.status.plan = Some(summary::plan(&self.state, &self.targets));
-        let (inputs, status) = (self.state.inputs, &mut self.state.status.operation);
+        let inputs = self.state.inputs;
+        let status = &mut self.state.status.operation;
         status.progress = summary::progress(&self.targets);
         if self.targets.iter().any(|target| !target.phase.is_final()) {
             status.begin("", message, status.started_time.unwrap_or(inputs.now));

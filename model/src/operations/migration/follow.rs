@@ -65,7 +65,8 @@ fn triggers(operation: &DataMigrate, known: &DatasetStatus) -> String {
 
 /// Applies the reports of watches and polls to the follower's status, at the start of a step.
 pub(super) fn observe(state: &mut State<'_>) {
-    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    let operation = state.inputs.operation;
+    let now = state.inputs.now;
     if !operation.follows() || state.status.operation.phase.is_final() {
         return;
     }
@@ -86,7 +87,8 @@ pub(super) fn observe(state: &mut State<'_>) {
     });
     if let Some(polls) = follow.polls.as_mut().filter(|polls| polls.replace_passes) {
         if polls.fingerprint != observed.fingerprint {
-            (polls.replace_passes, follow.full_pass_time) = (false, Some(now));
+            polls.replace_passes = false;
+            follow.full_pass_time = Some(now);
         } else if !observed.is_in_order {
             resume_passes(operation, follow, now);
         }
@@ -100,12 +102,14 @@ fn resume_passes(operation: &DataMigrate, follow: &mut FollowStatus, now: Timest
     let Some(polls) = follow.polls.as_mut().filter(|polls| polls.replace_passes) else { return };
     let pause = pace(operation, polls.pass_seconds).pause(quiet);
     let next = after(now, pause - quiet.saturating_sub(polls.quiet_seconds) % pause);
-    (polls.replace_passes, follow.full_pass_time) = (false, follow.full_pass_time.min(next));
+    polls.replace_passes = false;
+    follow.full_pass_time = follow.full_pass_time.min(next);
 }
 
 /// Whether the next pass may begin.
 pub(super) fn is_due(state: &mut State<'_>) -> bool {
-    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    let operation = state.inputs.operation;
+    let now = state.inputs.now;
     state.status.passes.next_time.take_if(|time| *time <= now);
     if !operation.follows() {
         return state.status.passes.next_time.is_none();
@@ -116,7 +120,8 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
         state.known.conditions.iter().find(|it| it.kind == scanned::CONDITION).map(|it| it.last_transition_time);
     let since = operation.metadata.creation_timestamp.map(|created| created.max(scanned.unwrap_or(created)));
     let is_new = since.is_some_and(|it| seconds(it, now) < WATCH_PATIENCE_SECONDS);
-    let (seen, listed) = (triggers(operation, &state.known), state.known.scan.listed_changes);
+    let seen = triggers(operation, &state.known);
+    let listed = state.known.scan.listed_changes;
     let status = &mut state.status;
     let follow = status.follow.get_or_insert_default();
     if is_new
@@ -138,7 +143,8 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
     if follow.seen != seen {
         follow.full_pass_time = None;
     }
-    (follow.seen, follow.seen_changes) = (seen, listed);
+    follow.seen = seen;
+    follow.seen_changes = listed;
     if status.passes.next_time.is_some() {
         return false;
     }
@@ -151,7 +157,8 @@ pub(super) fn is_due(state: &mut State<'_>) -> bool {
 
 /// The paths that a follower's next pass has to list. `None` if the operation is not a follower.
 pub(super) fn changes(state: &State<'_>) -> Option<Follows> {
-    let (follow, listed_changes) = (state.status.follow.as_ref()?, state.known.scan.listed_changes);
+    let follow = state.status.follow.as_ref()?;
+    let listed_changes = state.known.scan.listed_changes;
     let copied = if follow.full_pass_time > Some(state.inputs.now) { follow.copied_changes } else { None };
     let mut prefixes = copied.map(|copied| changes::prefixes(&state.known, copied, listed_changes)).unwrap_or_default();
     if !follow.pass_prefixes.is_empty() && (copied == Some(listed_changes) || !prefixes.is_empty()) {
@@ -181,11 +188,13 @@ fn has_found_nothing(state: &State<'_>) -> bool {
 /// Ends a pass. An ordinary operation finishes with this result, whereas a follower records it and schedules its next
 /// pass.
 pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Reason, message: &str) -> Next {
-    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    let operation = state.inputs.operation;
+    let now = state.inputs.now;
     if !operation.follows() {
         return state.finish(phase, reason, message);
     }
-    let (observed, is_complete) = (Observations::of(state), phase == OperationPhase::Complete);
+    let observed = Observations::of(state);
+    let is_complete = phase == OperationPhase::Complete;
     let is_quiet = is_complete && has_found_nothing(state);
     let status = &mut state.status;
     let pass = state.inputs.assigned.and_then(|(_, work)| work.pass.as_ref());
@@ -209,7 +218,8 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     status.operation.set_problem(problem, now);
     status.passes.unreadable.clear();
     if is_complete {
-        (follow.failures, follow.synced_time) = (0, Some(began));
+        follow.failures = 0;
+        follow.synced_time = Some(began);
         follow.rested_time = after(now, pace.pass_seconds);
         status.operation.reason = Reason::Following;
     } else {
@@ -221,7 +231,8 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
     if follows.is_some_and(Follows::is_partial) && follow.full_pass_time.is_some() {
         if !is_quiet {
             resume_passes(operation, follow, now);
-            (follow.polls, follow.was_notified) = (None, true);
+            follow.polls = None;
+            follow.was_notified = true;
         }
     } else if is_quiet {
         follow.full_pass_time = after(now, rest_quietly(follow, pace, &observed, now));
@@ -230,11 +241,14 @@ pub(super) fn end_pass(state: &mut State<'_>, phase: OperationPhase, reason: Rea
         let earlier = if reason == Reason::Incomplete { 0 } else { follow.failures.saturating_sub(1) };
         let [pause, longest] = [pace.pause(0), pace.pause(0).max(MAX_PAUSE)].map(Duration::from_secs);
         follow.full_pass_time = now.checked_add(Backoff::new(pause, longest).delay_after(earlier)).ok();
-        (follow.quiet_time, follow.polls, follow.was_notified) = (Some(now), None, false);
+        follow.quiet_time = Some(now);
+        follow.polls = None;
+        follow.was_notified = false;
     }
     follow.copied_changes = follows.map(|follows| follows.listed_changes);
     status.passes.next_time = follow.full_pass_time;
-    (status.passes.estimated, status.operation.scan) = (false, None);
+    status.passes.estimated = false;
+    status.operation.scan = None;
     Next::Idle
 }
 
@@ -257,7 +271,8 @@ fn rest_quietly(follow: &mut FollowStatus, pace: Pace, observed: &Observations<'
 
 /// At the end of a step, updates a follower's idle cost in the plan, the charge for its polls, and its lag.
 pub(super) fn conclude(state: &mut State<'_>) {
-    let (operation, now) = (state.inputs.operation, state.inputs.now);
+    let operation = state.inputs.operation;
+    let now = state.inputs.now;
     if operation.spec.follow.is_some() && state.status.plan.as_ref().is_some_and(|plan| plan.idle_month.is_none()) {
         let pause = pace(operation, 0).pause(u64::MAX);
         let month = cost::idle_month(state, pause, pause_beside_polls(pause));

@@ -17,7 +17,8 @@ use crate::routing::route;
 use crate::transfer::Changes;
 
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
-    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
     let outside = external::place(inputs.operation, dataset).unwrap_or_default();
     let Some(target) = outside.as_ref().or(state.storage()) else {
         return state.fail(Reason::StorageNotFound, "the operation names no Storage");
@@ -158,7 +159,8 @@ fn add_home<'s>(state: &'s mut State<'_>, work: &MigrateWork) -> Result<Option<&
 
 fn add_incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<(), Rejection> {
     if let Some(home) = add_home(state, work)? {
-        (home.bytes, home.files) = (report.progress.bytes_done, report.progress.files_done);
+        home.bytes = report.progress.bytes_done;
+        home.files = report.progress.files_done;
     }
     Ok(())
 }
@@ -189,7 +191,9 @@ fn incomplete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport)
 fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -> Result<Next, Rejection> {
     let version =
         report.version.as_ref().ok_or_else(|| (Reason::Internal, "the agent reported no version".to_owned()))?;
-    let (dataset, totals, now) = (dataset_of(state)?, version.totals, state.inputs.now);
+    let dataset = dataset_of(state)?;
+    let totals = version.totals;
+    let now = state.inputs.now;
     // If the pass read another copy, the new copy must have the same root. The exception is a version without digests:
     // copying adds them, which changes the root, and the agent has compared everything else.
     let gains_digests = |root: &str| {
@@ -207,7 +211,8 @@ fn complete(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) -
     accounts::record(state, work, report);
     let mut message = accounts::verdict(state, "the copy is complete and verified");
     if report.unchanged_bytes > 0 {
-        let (unchanged, sent) = (report.unchanged_bytes, totals.bytes.saturating_sub(report.unchanged_bytes));
+        let unchanged = report.unchanged_bytes;
+        let sent = totals.bytes.saturating_sub(report.unchanged_bytes);
         message += &format!("; {} transferred, {} unchanged", human_bytes(sent), human_bytes(unchanged));
     }
     if let Some(home) = add_home(state, work)? {
@@ -264,7 +269,8 @@ pub(super) fn retire_others(state: &mut State<'_>, dataset: &Dataset, new: &Home
     state.known.homes.iter_mut().filter(|home| home.id() == new.id()).for_each(|home| home.keeping.replaced_by = None);
     for old in state.known.homes.clone().iter().filter(|old| !old.mirror) {
         let is_needed = is_superseded && (state.known.is_current(old) || new.files == 0);
-        let (uri, leaves) = (&old.uri, is_replaced(state, dataset, old, new) && !is_needed);
+        let uri = &old.uri;
+        let leaves = is_replaced(state, dataset, old, new) && !is_needed;
         if leaves && has_shrunk(state, old, new) {
             let gone = old.files - new.files;
             text += &format!(

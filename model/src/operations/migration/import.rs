@@ -55,12 +55,14 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         Err(none) => return state.fail(Reason::NoRoute, &none.reasons.join("; ")),
     };
     let request = Request { dataset, target, uri, task: Task::Check, verify: MigrateVerify::Checksum };
-    let (mut plan, payload) = (start::plan(&request, &route), Payload::of_totals(bytes.min(version.bytes), 1));
+    let mut plan = start::plan(&request, &route);
+    let payload = Payload::of_totals(bytes.min(version.bytes), 1);
     prices.fill(&mut plan, &route, target, &prices.through_agent(&route, payload, payload), 1);
     let charge = budget::cost_of(state.status.plan.insert(plan));
     let mut work = MigrateWork { root: Some(home.root.clone()), ..start::work(state, &request, &route) };
     if let Some(pass) = &mut work.pass {
-        (pass.keep, pass.imports_kept) = (Some(Keep { area, roots: vec![version.root.clone()] }), true);
+        pass.keep = Some(Keep { area, roots: vec![version.root.clone()] });
+        pass.imports_kept = true;
     }
     if let Some(home) = state.home_of(&work) {
         kept::add(&mut home.keeping.written_for, &version.root);

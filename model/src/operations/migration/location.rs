@@ -24,7 +24,8 @@ pub(super) fn target_uri(operation: &DataMigrate, dataset: &Dataset, target: &St
     };
     let homes = dataset.status.iter().flat_map(|status| &status.homes).filter(|home| home.is_in(target));
     let uris: Vec<&str> = homes.filter(is_continued).map(|home| home.uri.as_str()).collect();
-    let (namespace, name) = (&dataset.metadata.namespace, &dataset.metadata.name);
+    let namespace = &dataset.metadata.namespace;
+    let name = &dataset.metadata.name;
     match uris[..] {
         _ if !to.path.is_empty() => join(to.path.trim_matches('/')),
         [uri] => Uri::parse(uri).map_err(|error| error.to_string()),

@@ -23,7 +23,8 @@ use crate::uri::Uri;
 
 /// Begins a pass that updates the mirror, unless the operation must wait or cannot write there.
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
-    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
     let Some(target) = state.storage() else {
         return state.fail(Reason::StorageNotFound, "the operation names no Storage");
     };
@@ -159,7 +160,8 @@ pub(super) fn sources(
         }
         return Ok(sources);
     }
-    let (inputs, Candidates { own, copies }) = (state.inputs, candidates(state, dataset, uri));
+    let inputs = state.inputs;
+    let Candidates { own, copies } = candidates(state, dataset, uri);
     let may_fall_back = state.action.sync().allow_stale && !copies.is_empty();
     if may_fall_back
         && may_read_copies(state)
@@ -182,7 +184,8 @@ pub(super) fn sources(
         state.status.operation.scan = Some(RequestedScan { remark, ..RequestedScan::default() });
         return Ok(copies);
     }
-    let (prices, all) = (cheapest::prices(state, dataset, inputs.operation.spec.verify), [&own[..], &copies].concat());
+    let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);
+    let all = [&own[..], &copies].concat();
     let rate = |sources| cheapest::route(state, &prices, sources, target).ok().map(|route| prices.rate(&route, target));
     // In these cases a copy cannot stand in for the sources, even if it is cheaper. Owners are no part of a version, so
     // a scan cannot confirm that those in a copy are current. A copy does not show which entries the sources leave out,
@@ -275,7 +278,8 @@ pub(super) fn ended(
     work: &MigrateWork,
     report: &MigrateReport,
 ) -> Result<String, (Reason, String)> {
-    let (now, spec) = (state.inputs.now, &state.inputs.operation.spec);
+    let now = state.inputs.now;
+    let spec = &state.inputs.operation.spec;
     let is_complete = report.phase == MigratePhase::Done;
     accounts::record(state, work, report);
     let result = report.result.as_deref().cloned().unwrap_or_default();

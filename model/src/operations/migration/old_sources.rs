@@ -36,10 +36,12 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         return state
             .fail(Reason::NotCutOver, "the dataset reads from the sources in its spec, so it has no old source");
     };
-    let (old, mut before) = (recorded(&state.known, cutover), dataset.clone());
+    let old = recorded(&state.known, cutover);
+    let mut before = dataset.clone();
     before.status.iter_mut().for_each(cutover::end);
     for (mount, patterns) in before.spec.mounts.iter_mut().zip(old.patterns) {
-        (mount.include, mount.exclude) = (patterns.include, patterns.exclude);
+        mount.include = patterns.include;
+        mount.exclude = patterns.exclude;
     }
     let Some(source) = route::own_sources(&before, inputs.storages).pop() else {
         return unlisted(state, dataset, "no agent can read such a source");
@@ -51,7 +53,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     // Prefer the agent that made the last pass: its journal saves it from reading the files again.
     let readers = std::iter::once(&old.executor).chain(&source.cluster).chain(inputs.clusters.keys());
     let Some(executor) = readers.into_iter().find(can_read).cloned() else {
-        let (owner, scope) = (source.cluster.as_deref().unwrap_or_default(), inputs.scope());
+        let owner = source.cluster.as_deref().unwrap_or_default();
+        let scope = inputs.scope();
         let why = if scope.may_use(owner, true) {
             format!("cluster {owner} is not connected")
         } else {
@@ -67,7 +70,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     let compares = is_verification
         || inputs.clusters.get(&executor).is_some_and(|it| features::supports(it, features::SOURCE_COMPARISON));
     let task = Task::Mirror { previous_root: None, rules: MirrorRules::default() };
-    let (target, uri) = (&Storage::new("", "", StorageSpec::default()), mirror.uri.clone());
+    let target = &Storage::new("", "", StorageSpec::default());
+    let uri = mirror.uri.clone();
     let request = Request { dataset, target, uri, task, verify: MigrateVerify::Checksum };
     let route = Route { name: "check", executor, source, relay: None, reasons: Vec::new() };
     let mut work = start::work(state, &request, &route);
@@ -119,8 +123,11 @@ pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Next {
 
 fn verified(state: &mut State<'_>, dataset: &Dataset, cutover: &Cutover, result: &PassResult) -> Next {
     let Changes { added, changed, removed, compared, unchanged, .. } = result.changes;
-    (state.status.changes, state.status.operation.report) = (Some(result.changes), result.files.clone().non_empty());
-    let (source, time, name) = (names(dataset), cutover.time, &state.inputs.operation.metadata.name);
+    state.status.changes = Some(result.changes);
+    state.status.operation.report = result.files.clone().non_empty();
+    let source = names(dataset);
+    let time = cutover.time;
+    let name = &state.inputs.operation.metadata.name;
     let remark = result.files.remark();
     let account = Account::of_report(compared + unchanged, &result.files);
     let allowed = recorded(&state.known, cutover).left_out;

@@ -52,7 +52,8 @@ pub(super) fn fails_over(state: &mut State<'_>, work: &MigrateWork, report: &Mig
 /// Records the problem that blocks a pass. A follower keeps showing its earlier failure until a pass succeeds.
 pub(super) fn note_problem(state: &mut State<'_>, cluster: &str, work: &MigrateWork, reported: Option<&Problem>) {
     let inputs = state.inputs;
-    let (status, relay) = (&mut state.status, work.relay.as_ref().map(|relay| relay.cluster.as_str()));
+    let status = &mut state.status;
+    let relay = work.relay.as_ref().map(|relay| relay.cluster.as_str());
     let mut agents = relay.into_iter().chain([cluster]).filter_map(|name| inputs.clusters.get(name));
     let away = agents.clone().find(|agent| agent.state() == ClusterState::Unreachable);
     let last_pass_failed = status.follow.as_ref().is_some_and(|it| it.failures > 0);
@@ -87,7 +88,8 @@ pub(super) fn doubt_source(state: &mut State<'_>, reason: &Reason) {
 /// Whether a one-time sync or a cutover should stop its pass, because the sources have been unreadable since the pass
 /// began. If so, records the reason.
 pub(super) fn gives_up_sources(state: &mut State<'_>, work: &MigrateWork) -> bool {
-    let (spec, now) = (&state.inputs.operation.spec, state.inputs.now);
+    let spec = &state.inputs.operation.spec;
+    let now = state.inputs.now;
     let is_overdue = state.status.operation.problem.as_ref().zip(work.pass.as_ref()).is_some_and(|(problem, pass)| {
         problem.since.duration_since(pass.assigned) < SOURCE_PATIENCE
             && state.status.operation.progress.bytes_done == 0

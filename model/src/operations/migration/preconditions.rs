@@ -26,7 +26,8 @@ fn preconditions(
     endpoint: &Endpoint,
     cluster: &str,
 ) -> Result<Preconditions, String> {
-    let (inputs, meta) = (state.inputs, &dataset.metadata);
+    let inputs = state.inputs;
+    let meta = &dataset.metadata;
     let spec = &inputs.operation.spec;
     let is_in_source = |storage: &Storage| {
         dataset.sources().iter().any(|source| crate::uri::contains(&source.mount_point, &storage.spec.uri))

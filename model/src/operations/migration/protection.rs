@@ -24,7 +24,8 @@ fn restores(state: &State<'_>, home: &Home) -> bool {
 /// Tells a new pass which versions to keep, and removes all other versions from the mirror's list of kept versions.
 pub(super) fn begin(state: &mut State<'_>, work: &mut MigrateWork) {
     let Some(home) = state.home_of(work).cloned() else { return };
-    let (known, mut roots) = (&state.known, home.kept.clone());
+    let known = &state.known;
+    let mut roots = home.kept.clone();
     roots.retain(|root| kept::is_wanted(known, &home, root));
     let goes_back = state.status.version.is_some() && work.root.as_ref() != Some(&home.root);
     // Keep the last complete version for a CopyRule: a follower may begin its next pass before the rule has made that

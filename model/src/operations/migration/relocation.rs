@@ -67,7 +67,8 @@ fn fail(state: &mut State<'_>, why: &str) -> Next {
 pub(super) fn ended(state: &mut State<'_>, report: &MigrateReport) -> Result<(), Next> {
     let Some(result) = &report.result else { return Err(fail(state, failure(report).1)) };
     state.status.operation.report = result.files.clone().non_empty();
-    (state.status.passes.relocated, state.status.operation.scan) = (true, None);
+    state.status.passes.relocated = true;
+    state.status.operation.scan = None;
     Ok(())
 }
 

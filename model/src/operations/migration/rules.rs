@@ -20,7 +20,8 @@ const WINDOW_HOURS: i64 = 6;
 
 /// The rules for the operation's next pass.
 pub(super) fn of(state: &State<'_>) -> MirrorRules {
-    let (operation, spec) = (state.inputs.operation, &state.inputs.operation.spec);
+    let operation = state.inputs.operation;
+    let spec = &state.inputs.operation.spec;
     let inherited = || operation.metadata.annotations.get(RECENTLY_REMOVED)?.parse().ok();
     let own = || recently_removed(state, operation.target().unwrap_or_default());
     let is_at_rules_path = operation.metadata.annotations.contains_key(FOR_RULE)
@@ -77,7 +78,8 @@ pub(super) fn record(
         // A pass has succeeded again, so the user has allowed the removals or the files are back.
         (Reason::Synced, _) if recent.stopped => recent.hours.clear(),
         (Reason::Synced | Reason::Incomplete, Some(changes)) if !recent.stopped => {
-            let (added, removed) = (changes.added, changes.lost());
+            let added = changes.added;
+            let removed = changes.lost();
             recent.hours.retain(|hour| is_recent(hour, now));
             let mut grown = added.saturating_sub(removed);
             for hour in &mut recent.hours {
@@ -107,7 +109,8 @@ pub(super) fn explain(refusal: Refusal, rules: &MirrorRules, plan: &Changes) -> 
     let together = rules.with_recent(plan);
     let needed = plan.all_removed().max(together.removed);
     let too_many = |Changes { removed, previous_files, .. }: &Changes, when: &str| {
-        let (files, of) = (number(*removed), count(*previous_files, "file", "files"));
+        let files = number(*removed);
+        let of = count(*previous_files, "file", "files");
         let what = format!("{files} of the copy's {of} have left the source{when}, which is more than {limit}");
         let earlier = if needed > *removed { ", which counts the removals of the last hours too" } else { "" };
         (Reason::TooManyDeletions, format!("{what}; to remove them, use --max-delete {needed}{earlier}"))

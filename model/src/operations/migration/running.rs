@@ -35,7 +35,8 @@ pub(super) fn refreshed(inputs: &Inputs<'_>, executor: &str, work: &MigrateWork)
 
 /// Returns the final report of a pass that has ended without being cancelled. Otherwise `Err` says what to do next.
 pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -> Result<MigrateReport, Next> {
-    let (inputs, stop) = (state.inputs, state.is_stopping());
+    let inputs = state.inputs;
+    let stop = state.is_stopping();
     let keep = |cancel| Next::Assign(cluster.to_owned(), Box::new(MigrateWork { cancel, ..work.clone() }));
     // Dry runs and checks leave no partial copy to remove, so they end without waiting for the agent.
     if stop && (work.is_dry_run() || *work.task() == Task::Check) {
@@ -48,7 +49,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         // unassigned.
         interrupt_mirror(state, work, !work.is_dry_run());
         let phase = if stop { OperationPhase::Cancelled } else { OperationPhase::Failed };
-        (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+        state.status.passes.ended = work.pass_number();
+        state.status.passes.estimated = false;
         return Err(if stop {
             state.finish(phase, Reason::ClusterRemoved, &message)
         } else {
@@ -62,7 +64,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
     if outage::is_abandoned(state, cluster, work) && (stop || !has_ended) {
         // The pass's progress is unknown, so assume that it has written to the mirror.
         interrupt_mirror(state, work, true);
-        (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+        state.status.passes.ended = work.pass_number();
+        state.status.passes.estimated = false;
         let message = format!("its pass was given up, because cluster {cluster} is Unreachable");
         return Err(if stop {
             state.cancel(&message)
@@ -93,7 +96,8 @@ pub(super) fn result(state: &mut State<'_>, cluster: &str, work: &MigrateWork) -
         MigratePhase::Discarded if !stop && work.updates_mirror() => {
             interrupt_mirror(state, work, report.kept);
             space::collect(state, cluster, work);
-            (state.status.passes.ended, state.status.passes.estimated) = (work.pass_number(), false);
+            state.status.passes.ended = work.pass_number();
+            state.status.passes.estimated = false;
             Next::Continue
         }
         MigratePhase::Discarded => discarded(state, work, report),
@@ -133,7 +137,8 @@ fn discarded(state: &mut State<'_>, work: &MigrateWork, report: &MigrateReport) 
     if state.is_stopping() {
         return state.cancel("stopped, and its partial output was removed");
     }
-    let (reason, message) = (state.status.operation.reason.clone(), state.status.operation.message.clone());
+    let reason = state.status.operation.reason.clone();
+    let message = state.status.operation.message.clone();
     state.fail(reason, &message)
 }
 

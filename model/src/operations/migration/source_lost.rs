@@ -19,7 +19,8 @@ use crate::uri::Uri;
 
 /// Takes the next step towards making a copy the source. It runs again after each pass, until the copy is verified.
 pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
-    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
     if let Some(engine) = state.known.engines.iter().find(|engine| engine.source) {
         return state.fail(
             Reason::Unsupported,
@@ -49,7 +50,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
         } else {
             "; no copy is known to have all its files, and --allow-left-out goes on without them"
         };
-        let (storage, version) = (&home.storage, describe(&home, &version) + lost);
+        let storage = &home.storage;
+        let version = describe(&home, &version) + lost;
         let message = format!(
             "planned only: {uri} in {storage} would {back}be verified, and become the source with {version}{}",
             attributes_remark(dataset, &home)
@@ -71,7 +73,8 @@ pub(super) fn begin(state: &mut State<'_>, dataset: &Dataset) -> Next {
     }
     // Recording the copy fixes the choice: `choose` returns the same copy in every later step.
     if state.status.copies.is_empty() {
-        let (storage, uri) = (home.storage.clone(), home.uri.clone());
+        let storage = home.storage.clone();
+        let uri = home.uri.clone();
         state.status.copies.push(CheckedCopy { storage, uri, ..CheckedCopy::default() });
     }
     // A copy that has another version must first go back to the chosen one.
@@ -115,7 +118,8 @@ fn check_source_is_lost(state: &mut State<'_>, dataset: &Dataset, home: &Home, v
 fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<String, Next> {
     let operation = state.inputs.operation;
     let checked = check::check(state, dataset, home, MigrateVerify::ReadBack, true)?;
-    let (name, report) = (&operation.metadata.name, checked.report.clone().unwrap_or_default());
+    let name = &operation.metadata.name;
+    let report = checked.report.clone().unwrap_or_default();
     state.status.operation.report = checked.report.clone().filter(|report| report.failed > 0);
     let advice = match checked.result {
         CheckResult::Intact => None,
@@ -135,7 +139,8 @@ fn verify(state: &mut State<'_>, dataset: &Dataset, home: &Home) -> Result<Strin
         let message = "the copy has too many other or damaged files to leave out of the dataset; move them away";
         return Err(state.fail(Reason::ForeignFiles, message));
     }
-    let (foreign, earlier) = (report.count(FileReason::Foreign), state.status.passes.lost.as_deref());
+    let foreign = report.count(FileReason::Foreign);
+    let earlier = state.status.passes.lost.as_deref();
     let losses = || earlier.into_iter().chain([&report]).filter(|it| it.failed > 0);
     let mut remark: String = losses().map(|it| format!("; lost and left out: {}", it.line())).collect();
     if foreign > 0 {
@@ -173,7 +178,9 @@ fn switch(
     status
         .conditions
         .retain(|condition| ![scanned::CONDITION, rescan::AWAITING_FILES].contains(&condition.kind.as_str()));
-    (status.scanned_root, status.source_outage, status.report) = (Some(home.root.clone()), None, None);
+    status.scanned_root = Some(home.root.clone());
+    status.source_outage = None;
+    status.report = None;
     status.observed_generation = dataset.metadata.generation;
     for source in status.homes.iter_mut().filter(|it| it.id() == home.id()) {
         claims::outdate(source);
@@ -181,8 +188,11 @@ fn switch(
     }
     if let Some(protection) = &mut status.protection {
         // The user has chosen this version, so the other copies are updated to it without raising an alarm.
-        (protection.version, protection.files) = (version.number, version.files);
-        (protection.previous, protection.peak, protection.alarm) = (0, None, None);
+        protection.version = version.number;
+        protection.files = version.files;
+        protection.previous = 0;
+        protection.peak = None;
+        protection.alarm = None;
         protection.tasks.retain(|task| task.running);
     }
     state.known = status;
@@ -193,7 +203,8 @@ fn switch(
         attributes_remark(dataset, home),
         dataset.metadata.name
     );
-    (state.status.passes.result, state.status.operation.scan) = (Some(message), None);
+    state.status.passes.result = Some(message);
+    state.status.operation.scan = None;
     cutover::await_scan(state)
 }
 
@@ -217,8 +228,10 @@ fn describe(home: &Home, version: &Version) -> String {
 /// Chooses the copy that becomes the source, and the version that it must have. The copy is the one that the operation
 /// names or has already begun with, and otherwise the best candidate.
 fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), Next> {
-    let (inputs, begun) = (state.inputs, state.status.copies.first().cloned());
-    let (operation, name) = (inputs.operation, &dataset.metadata.name);
+    let inputs = state.inputs;
+    let begun = state.status.copies.first().cloned();
+    let operation = inputs.operation;
+    let name = &dataset.metadata.name;
     // Once resolved, the version is found by its number, because a tag or a time could name another one later.
     let reference = match state.status.version {
         Some(number) if begun.is_some() || !operation.spec.version.is_empty() => number.to_string(),
@@ -252,7 +265,8 @@ fn choose(state: &mut State<'_>, dataset: &Dataset) -> Result<(Home, Version), N
     if let Some((home, own)) = successors.first() {
         // Going back discards files, so it happens only if the user has named the version.
         if named.is_none() && !own.has_root(&home.root) {
-            let (storage, number) = (&home.storage, own.number);
+            let storage = &home.storage;
+            let number = own.number;
             let message = format!(
                 "a failed pass has left the copy in {storage} between two versions; to go back to the last whole one, and lose \
                  what that pass wrote, run `fluvial cutover {name}@{number} --to {storage} --source-lost`"

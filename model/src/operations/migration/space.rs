@@ -21,7 +21,8 @@ pub(super) fn should_restart(state: &mut State<'_>, work: &MigrateWork, report: 
 
 /// The versions that the pass still has to keep. `None` unless they are fewer than the pass was told to keep.
 fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>> {
-    let (keep, home) = (work.keep()?, state.home_of(work)?.clone());
+    let keep = work.keep()?;
+    let home = state.home_of(work)?.clone();
     // The version that the pass replaces is still the latest one. That is a reason to keep it only if the pass takes
     // the mirror back to an earlier version.
     let is_superseded = |root: &str| root == home.root && state.status.version.is_none();
@@ -35,7 +36,8 @@ fn fewer_roots(state: &mut State<'_>, work: &MigrateWork) -> Option<Vec<String>>
 /// After a pass was stopped, asks its agent to remove the set-aside files that no version needs any more. The next pass
 /// waits for the removal.
 pub(super) fn collect(state: &mut State<'_>, cluster: &str, work: &MigrateWork) {
-    let (roots, now) = (fewer_roots(state, work), state.inputs.now);
+    let roots = fewer_roots(state, work);
+    let now = state.inputs.now;
     let Some((home, roots)) = state.home_of(work).zip(roots) else { return };
     kept::retain(home, &roots);
     let id = short_hash(&format!("{} {roots:?} {now}", home.id()), 16);

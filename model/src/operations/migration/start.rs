@@ -178,7 +178,8 @@ struct PricedPass {
 
 /// Computes the size and the cost of a pass, and stores them in `status.plan`.
 fn price(state: &mut State<'_>, prices: &Prices<'_>, request: &Request<'_>, route: &Route, rate: Rate) -> PricedPass {
-    let (inputs, spec) = (state.inputs, &state.inputs.operation.spec);
+    let inputs = state.inputs;
+    let spec = &state.inputs.operation.spec;
     let mut plan = plan(request, route);
     if !spec.through.is_empty() && plan.through != spec.through {
         plan.reasons.push(format!("not through {}, since a copy is read in place of the source", spec.through));
@@ -257,7 +258,8 @@ fn finish_dry_run(
 /// Assigns the pass that `status.plan` describes. If a Link on its route is outside its time windows, queues the
 /// operation instead.
 pub(super) fn assign(state: &mut State<'_>, route: &Route, work: MigrateWork) -> Next {
-    let (inputs, operation) = (state.inputs, &mut state.status.operation);
+    let inputs = state.inputs;
+    let operation = &mut state.status.operation;
     let closed = |plan: &MigratePlan| bandwidth::closed(inputs.links, inputs.clusters, &plan.hops(), inputs.now);
     if let Some(why) = state.status.plan.as_ref().and_then(closed) {
         operation.set_queued(why);
@@ -332,8 +334,10 @@ fn relocation_step(state: &State<'_>) -> Option<Relocation> {
 }
 
 pub(super) fn work(state: &State<'_>, request: &Request<'_>, route: &Route) -> MigrateWork {
-    let (operation, metadata) = (state.inputs.operation, &request.dataset.metadata);
-    let (reads_own_sources, is_check) = (route.source.root.is_none(), request.task == Task::Check);
+    let operation = state.inputs.operation;
+    let metadata = &request.dataset.metadata;
+    let reads_own_sources = route.source.root.is_none();
+    let is_check = request.task == Task::Check;
     let relocation = if is_check { None } else { relocation_step(state) };
     // The passes of a cutover that look for problems with tables also look for locks that it would leave behind.
     let warns_of_locks = relocation.is_some() && !operation.spec.copy.keep_locks;
@@ -450,7 +454,8 @@ fn proves_copies(uri: &Uri) -> bool {
 
 /// A note for a sync's plan: how many bytes the store copies by itself, or how many it could copy with `--server-side`.
 fn server_side_note(is_asked: bool, request: &Request<'_>, route: &Route, traffic: &Traffic) -> Option<String> {
-    let (inside, through) = (human_bytes(traffic.copied.bytes), human_bytes(traffic.written.bytes));
+    let inside = human_bytes(traffic.copied.bytes);
+    let through = human_bytes(traffic.written.bytes);
     let has_checksums = proves_copies(&request.uri);
     let target = route::storage_endpoint(request.target, request.uri.clone());
     let is_one_store = route.relay.is_none() && route::server_side(&route.source, &target).is_some();

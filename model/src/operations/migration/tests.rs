@@ -147,7 +147,8 @@ fn a_plan_with_a_cost_says_which_requests_to_a_cloud_it_leaves_out() {
     world.links.insert("free".to_owned(), Link::new("", "free", spec));
     for (reads, writes, is_named) in [(None, None, true), (Some(0.0), None, true), (Some(0.0), Some(0.0), false)] {
         let storage = &mut world.storages.get_mut("st").unwrap().spec;
-        (storage.price_per_thousand_reads, storage.price_per_thousand_writes) = (reads, writes);
+        storage.price_per_thousand_reads = reads;
+        storage.price_per_thousand_writes = writes;
         let plan = step(&world.inputs(None, None)).status.plan.unwrap();
         let says = |reason: &String| reason.contains("requests to s3://bucket/x") && reason.contains("count as 0");
         assert_eq!((plan.cost, plan.reasons.iter().any(says)), (Some(0.0), is_named), "{plan:?}");
@@ -537,7 +538,8 @@ fn copy_of_a_replaced_source_does_not_become_the_current_version() {
     let (cluster, work) = world.started();
     world.dataset.spec.mounts[0].mount_point = "file:///new".into();
     let status = world.dataset.status.as_mut().unwrap();
-    (status.root, status.homes) = (Some("new".into()), vec![home("current", "new"), home("outdated", "older")]);
+    status.root = Some("new".into());
+    status.homes = vec![home("current", "new"), home("outdated", "older")];
     let next = step(&world.inputs(Some((&cluster, &work)), Some(&done("old"))));
     assert!(next.status.operation.notes[0].contains("has a newer version"), "{:?}", next.status.operation.notes);
     let DatasetStatus { homes, root, .. } = next.dataset.unwrap();

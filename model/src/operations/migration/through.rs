@@ -36,7 +36,8 @@ fn by(
     source: &Source,
     target: &Storage,
 ) -> Result<Route, NoRoute> {
-    let (clusters, scope) = (state.inputs.clusters, state.inputs.scope());
+    let clusters = state.inputs.clusters;
+    let scope = state.inputs.scope();
     let to = |executor: &str| route::relayed_by((through, executor), source, target, clusters, scope);
     if target.spec.cluster != through {
         return to(&target.spec.cluster);

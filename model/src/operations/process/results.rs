@@ -36,7 +36,8 @@ pub(super) struct Results {
 pub(super) fn collect(inputs: &Inputs<'_>, status: &mut DataProcessStatus, is_on_host: bool) -> Results {
     let exited = *status.exited_time.get_or_insert(inputs.now);
     let waited = inputs.now.duration_since(exited);
-    let (mut datasets, mut outputs) = (inputs.datasets.clone(), BTreeSet::new());
+    let mut datasets = inputs.datasets.clone();
+    let mut outputs = BTreeSet::new();
     let mut results = Results { failure: unreadable_input(inputs), ..Results::default() };
     if status.volumes.is_empty() {
         // An older hub started the job and recorded no volumes.
@@ -115,7 +116,8 @@ fn unreadable_input(inputs: &Inputs<'_>) -> Option<(Reason, String)> {
         let status = mount.status.as_ref().filter(|status| status.version.is_some())?;
         let at_exit = inputs.report.and_then(|report| report.unreadable.get(&mount.spec.directory));
         let why = Some(&status.unreadable).filter(|why| !why.is_empty()).or(at_exit)?;
-        let (name, version) = (&mount.spec.dataset, &mount.spec.version);
+        let name = &mount.spec.dataset;
+        let version = &mount.spec.version;
         Some((Reason::DatasetChanged, format!("it could not read version {version} of dataset {name}: {why}")))
     })
 }

@@ -96,7 +96,8 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
     let mut all = 0;
     let schedules = if std::env::var_os("FLUVIAL_FEW_CASES").is_some() { 100 } else { 1000 };
     for number in 0..schedules {
-        let (minute, hour) = (dice.roll(60), dice.roll(24));
+        let minute = dice.roll(60);
+        let hour = dice.roll(24);
         let schedule = match dice.roll(1000) {
             0 => "*/30 * * * *".to_owned(),
             1..=3 => format!("{minute} */6 * * *"),
@@ -108,7 +109,8 @@ fn no_run_is_missed_or_duplicated_in_a_year_of_leader_changes() {
         let time_zone = zones[usize::try_from(dice.roll(6)).unwrap()].to_owned();
         let clockwork = CronSchedule::read(&schedule, &time_zone).unwrap();
         let mut played = Fixture::new("Cron", &schedule, &Trigger { time_zone, ..Trigger::default() });
-        let (mut now, end) = (played.created, played.created + SignedDuration::from_hours(365 * 24));
+        let mut now = played.created;
+        let end = played.created + SignedDuration::from_hours(365 * 24);
         let mut due = clockwork.next(now);
         assert_eq!(played.reconcile(now, &[]), None, "{number}: {schedule}");
         while let Some(time) = due.filter(|due| *due < end) {

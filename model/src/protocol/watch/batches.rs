@@ -103,7 +103,9 @@ impl Batches {
             }
             waits
         });
-        (self.span, self.removals, self.refilled) = (None, None, self.refilled.max(now) + SUSTAINED_INTERVAL);
+        self.span = None;
+        self.removals = None;
+        self.refilled = self.refilled.max(now) + SUSTAINED_INTERVAL;
         Some(prefixes::bounded(paths.iter().map(String::as_str)))
     }
 }
@@ -114,7 +116,8 @@ mod tests {
 
     #[test]
     fn a_closed_file_is_reported_at_once_and_an_open_one_when_it_rests() {
-        let (mut batches, at) = (Batches::default(), Duration::from_millis);
+        let mut batches = Batches::default();
+        let at = Duration::from_millis;
         [("open", true), ("closed", true), ("closed", false)]
             .into_iter()
             .for_each(|(path, is_unfinished)| batches.add(path.into(), is_unfinished, at(0)));

@@ -39,7 +39,8 @@ impl Answer {
     /// Evaluates the request's headers, which `header` finds by lower-case name.
     pub fn decide<'a>(file: &File, tag: &str, header: impl Fn(&'static str) -> Option<&'a str>) -> Self {
         // Clients may still hold the tags that earlier releases made from digests.
-        let (by_digest, modified) = (file.digest.map(|digest| format!("b3-{digest}")), modified(file));
+        let by_digest = file.digest.map(|digest| format!("b3-{digest}"));
+        let modified = modified(file);
         let is_tag = |text: &str| [Some(tag), by_digest.as_deref()].contains(&Some(text.trim_matches('"')));
         let lists_tag = |name, weak: bool| {
             let matches = |text: &str| {
@@ -105,7 +106,8 @@ fn range(text: &str, size: u64) -> Option<Range<u64>> {
         ("", suffix) => Some(size.saturating_sub(suffix.parse().ok()?)..size),
         (first, "") => Some(first.parse().ok()?..size),
         (first, last) => {
-            let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+            let first: u64 = first.parse().ok()?;
+            let last: u64 = last.parse().ok()?;
             (first <= last).then(|| first..last.saturating_add(1).min(size))
         }
     }

@@ -131,7 +131,9 @@ impl<'a> Boundary<'a> {
             .filter(|path| !path.is_empty() && !own.iter().any(|own| crate::place::is_within(path, own)));
         let hidden: BTreeSet<String> =
             stores.filter(Uri::is_folder).map(|uri| uri.path().to_owned()).chain(others).collect();
-        (work.confined, work.hidden_folders, work.folder_access) = (true, hidden.into_iter().collect(), access);
+        work.confined = true;
+        work.hidden_folders = hidden.into_iter().collect();
+        work.folder_access = access;
     }
 
     /// The folder grants that the namespace lacks for these paths.
@@ -145,7 +147,8 @@ impl<'a> Boundary<'a> {
 
     /// Why the grants do not allow the cluster to do this work. The work's endpoints must have been confined already.
     pub fn refusal(&self, cluster: &str, work: &Work) -> Option<String> {
-        let (work, mut missing) = (work.underlying(), Vec::new());
+        let work = work.underlying();
+        let mut missing = Vec::new();
         if self.scope.grants.is_open() || is_maintenance(work) {
             return None;
         }
@@ -178,7 +181,8 @@ impl<'a> Boundary<'a> {
         if self.scope.grants.is_open() {
             return Some(Cow::Borrowed(work));
         }
-        let (is_refused, mut work) = (self.refusal(cluster, work).is_some(), work.clone());
+        let is_refused = self.refusal(cluster, work).is_some();
+        let mut work = work.clone();
 
         match &mut work {
             _ if !is_refused => {}

@@ -73,7 +73,10 @@ fn pass(source: &Value, target: &Value) -> Work {
 // Promise: grants/choices
 #[test]
 fn a_route_leaves_the_grant_only_for_a_folder_that_an_administrator_names() {
-    let (grants, clusters, bucket, folder) = (grants(), clusters(), "s3://lake/x", "file:///data/x");
+    let grants = grants();
+    let clusters = clusters();
+    let bucket = "s3://lake/x";
+    let folder = "file:///data/x";
     for (from, to, agents) in [
         (("us", bucket), ("any", bucket), ["eu", "eu"]),
         (("eu2", bucket), ("us", bucket), ["eu2", "eu2"]),
@@ -94,7 +97,8 @@ fn a_route_leaves_the_grant_only_for_a_folder_that_an_administrator_names() {
         });
         assert_eq!(found, agents, "{from:?} to {to:?}");
     }
-    let (object, target) = (object(true), |cluster: &str| storage(cluster, bucket));
+    let object = object(true);
+    let target = |cluster: &str| storage(cluster, bucket);
     let nearest = route::via_nearest_agent(&sources("us", bucket), target, &clusters, Scope::of(&grants, &object));
     assert_eq!(nearest.unwrap().executor, "eu");
 }
@@ -102,8 +106,11 @@ fn a_route_leaves_the_grant_only_for_a_folder_that_an_administrator_names() {
 // Promise: grants/narrowed
 #[test]
 fn work_outside_is_never_begun_and_is_paused_or_cancelled_without_the_sources_keys() {
-    let (grants, clusters, object) = (grants(), clusters(), object(false));
-    let (boundary, work) = (Boundary::of(&grants, &clusters, &object), pass(&bucket("default"), &bucket("system")));
+    let grants = grants();
+    let clusters = clusters();
+    let object = object(false);
+    let boundary = Boundary::of(&grants, &clusters, &object);
+    let work = pass(&bucket("default"), &bucket("system"));
     assert_eq!(boundary.admit("any", &work, false), None);
     assert!(matches!(&*boundary.admit("us", &work, true).unwrap(), Work::Paused(paused) if paused.without_secrets));
     let work = cancelled(work).unwrap();
@@ -118,7 +125,9 @@ fn work_outside_is_never_begun_and_is_paused_or_cancelled_without_the_sources_ke
 // Promise: grants/choices
 #[test]
 fn keys_of_a_nearby_place_go_only_to_its_own_clusters() {
-    let (clusters, object, work) = (clusters(), object(true), pass(&bucket("system"), &bucket("system")));
+    let clusters = clusters();
+    let object = object(true);
+    let work = pass(&bucket("system"), &bucket("system"));
     for (grants, expected) in [(grants(), &["default"][..]), (Grants::default(), &["default", "other"])] {
         let admitted = Boundary::of(&grants, &clusters, &object).admit("eu", &work, false).unwrap();
         let secrets = admitted.preconditions().unwrap().endpoints().flat_map(Endpoint::hub_secrets);
@@ -130,7 +139,10 @@ fn keys_of_a_nearby_place_go_only_to_its_own_clusters() {
 // Promise: grants/granted
 #[test]
 fn only_the_folders_that_users_name_are_confined() {
-    let (grants, clusters, object, dataset) = (grants(), clusters(), object(false), dataset("eu", "file:///data/x"));
+    let grants = grants();
+    let clusters = clusters();
+    let object = object(false);
+    let dataset = dataset("eu", "file:///data/x");
     let boundary = Boundary::of(&grants, &clusters, &object);
     for (to, is_refused) in [
         (json!({ "storage": { "name": "two" } }), false),
@@ -153,7 +165,8 @@ fn only_the_folders_that_users_name_are_confined() {
 
 #[test]
 fn an_administrators_placement_does_not_spread_when_the_last_grant_goes() {
-    let (grants, object) = (grants(), object(true));
+    let grants = grants();
+    let object = object(true);
     assert!(!Scope::of(&grants, &object).may_place("us", true));
     assert_eq!(
         [true, false].map(|is_named| Scope::of(&grants.without("europe"), &object).may_place("us", is_named)),
@@ -171,7 +184,8 @@ fn a_store_is_looked_after_from_the_clusters_of_its_namespaces() {
 // Promise: grants/any-place
 #[test]
 fn an_administrators_source_is_confined_where_users_can_put_links() {
-    let (grants, clusters) = (grants(), clusters());
+    let grants = grants();
+    let clusters = clusters();
     for (uri, is_confined) in [("file:///data/x", true), ("file:///srv/x", false)] {
         let dataset = Dataset { metadata: object(true), ..dataset("eu", uri) };
         let sent = Boundary::of(&grants, &clusters, &dataset.metadata).for_request(

@@ -66,7 +66,9 @@ impl Events {
     /// Returns the operations that can be linearized next when the register holds `value`, in search order and each
     /// with its resulting value. Also returns the pending operation with the earliest response.
     fn candidates(&self, operations: &[Operation], value: u64) -> (Vec<(usize, u64)>, Option<usize>) {
-        let (mut candidates, mut read_only, mut at) = (Vec::new(), None, self.next[0]);
+        let mut candidates = Vec::new();
+        let mut read_only = None;
+        let mut at = self.next[0];
         while at != END {
             let (number, is_call) = self.of[at];
             if !is_call {
@@ -98,7 +100,8 @@ impl Events {
     }
 
     fn take_out(&mut self, node: usize) {
-        let (before, next) = (self.before[node], self.next[node]);
+        let before = self.before[node];
+        let next = self.next[node];
         self.next[before] = next;
         if next != END {
             self.before[next] = before;
@@ -107,7 +110,8 @@ impl Events {
 
     /// Reinserts a node; must be called in reverse order of removal.
     fn put_back(&mut self, node: usize) {
-        let (before, next) = (self.before[node], self.next[node]);
+        let before = self.before[node];
+        let next = self.next[node];
         self.next[before] = node;
         if next != END {
             self.before[next] = node;

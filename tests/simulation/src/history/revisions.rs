@@ -53,7 +53,8 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     by_answer.sort_by_key(|one| one.answered);
     let mut by_call = by_answer.clone();
     by_call.sort_by_key(|one| one.called);
-    let (mut answered, mut latest): (usize, Option<&Operation>) = (0, None);
+    let mut answered: usize = 0;
+    let mut latest: Option<&Operation> = None;
     for later in by_call {
         while answered < by_answer.len() && by_answer[answered].answered < Some(later.called) {
             if latest.is_none_or(|latest| latest.revision < by_answer[answered].revision) {

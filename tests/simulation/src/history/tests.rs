@@ -42,7 +42,8 @@ fn a_stale_read_is_found() {
 
 #[test]
 fn a_lost_write_is_found() {
-    let (first, second) = (at(0, write(1), 0, 10), at(1, write(2), 20, 30));
+    let first = at(0, write(1), 0, 10);
+    let second = at(1, write(2), 20, 30);
     assert!(fits(&[first, second, at(0, read(2), 40, 50)]));
     assert!(!fits(&[first, second, at(0, read(1), 40, 50)]), "2 was acknowledged, then lost");
 }
@@ -56,7 +57,8 @@ fn reads_that_go_back_are_found() {
 
 #[test]
 fn two_swaps_of_one_value_are_found() {
-    let (one, other) = (at(0, swap(0, 1, true), 0, 50), at(1, swap(0, 2, true), 0, 50));
+    let one = at(0, swap(0, 1, true), 0, 50);
+    let other = at(1, swap(0, 2, true), 0, 50);
     assert!(!fits(&[one, other]));
     assert!(fits(&[one, at(1, swap(0, 2, false), 0, 50)]));
     assert!(!fits(&[at(0, swap(0, 1, false), 0, 50)]), "without a conflicting write");
@@ -160,9 +162,10 @@ prop_compose! {
 
 /// Generates a valid history from `choices`: each operation takes effect between its call and its response.
 fn valid_history(choices: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
-    let (mut register, mut now, mut next) = (INITIAL, 0, 1);
+    let mut register = INITIAL;
+    let mut now = 0;
     let mut operations = Vec::new();
-    for (what, client, before, after) in choices {
+    for (next, (what, client, before, after)) in (1..).zip(choices) {
         now += 10;
         let kind = match what % 4 {
             0 => write(next),
@@ -173,7 +176,6 @@ fn valid_history(choices: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
         if let Kind::Write { value } | Kind::Swap { value, done: Some(true), .. } = kind {
             register = value;
         }
-        next += 1;
         let lost = *what > 250 && matches!(kind, Kind::Write { .. });
         let called = u64::saturating_sub(now, before % 25);
         let one = at(usize::from(*client), kind, called, now + after % 25);

@@ -41,7 +41,8 @@ pub(crate) async fn run(
         eprintln!("azure-{name}: round {round} of {rounds}");
         // Azurite slows down with every blob that it holds, so each program gets an empty server.
         let azurite = Azurite::start();
-        let (local, remote) = (|path: &str| format!("file://{path}"), "azblob://container/tree");
+        let local = |path: &str| format!("file://{path}");
+        let remote = "azblob://container/tree";
         for (from, to, speeds) in
             [(&*local(&tree), remote, &mut our_uploads), (remote, &*local(&copy), &mut our_downloads)]
         {
@@ -65,7 +66,8 @@ pub(crate) async fn run(
     for (route, ours, peer) in
         [("path-azure", &our_uploads, &peer_uploads), ("azure-path", &our_downloads, &peer_downloads)]
     {
-        let (case, note) = (format!("{route}-{name}"), format!("rclone {}", RCLONE_FLAGS.join(" ")));
+        let case = format!("{route}-{name}");
+        let note = format!("rclone {}", RCLONE_FLAGS.join(" "));
         report.add(Case { area: "transfer", case, unit, ours, peer, peer_name: "rclone", bar: None, note })?;
     }
     Ok(())

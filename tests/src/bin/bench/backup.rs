@@ -142,7 +142,8 @@ async fn large_files(size: Size, rounds: usize, report: &mut Report) -> Result<(
     let mut bench = Bench { minio, folder, this, repositories: 0 };
     let mut peaks = (Vec::new(), Vec::new());
     for (backend, case) in [(Place::Disk, "disk"), (Place::S3, "s3")] {
-        let (mut ours, mut peer) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut peer = Vec::new();
         for round in 1..=rounds {
             eprintln!("{case}: round {round} of {rounds}");
             ours.push(bench.ours(backend).await?);
@@ -202,7 +203,8 @@ impl Bench {
     }
 
     async fn ours(&mut self, backend: Place) -> Result<Usage> {
-        let (name, state) = (self.next(), self.path("state"));
+        let name = self.next();
+        let state = self.path("state");
         let uri = match backend {
             Place::Disk => format!("file://{}", self.path(&name).display()),
             Place::S3 => format!("s3://{BUCKET}/{name}"),

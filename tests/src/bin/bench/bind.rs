@@ -56,8 +56,11 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let mut bed = block_in_place(|| Bed::start(nodes))?;
     // Compare against the design target, if there is one.
     let mut add = |case: &str, unit, ours: f64, limit: Option<f64>, note: &str| {
-        let (case, note, bar) = (case.to_owned(), format!("{nodes} nodes; {note}"), None);
-        let (peer, peer_name) = (limit.unwrap_or(ours), limit.map_or("itself", |_| DESIGN));
+        let case = case.to_owned();
+        let note = format!("{nodes} nodes; {note}");
+        let bar = None;
+        let peer = limit.unwrap_or(ours);
+        let peer_name = limit.map_or("itself", |_| DESIGN);
         report.add(Case { area: AREA, case, unit, ours: &[ours], peer: &[peer], peer_name, bar, note })
     };
     let mut times = Vec::new();
@@ -70,7 +73,9 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     add("single-p99", Unit::Milliseconds, max, LIMIT, note)?;
 
     let agent = bed.federation.member_process(MEMBER);
-    let (processor, requests, started) = (cpu_seconds(agent)?, bed.cluster.audited_requests(), Instant::now());
+    let processor = cpu_seconds(agent)?;
+    let requests = bed.cluster.audited_requests();
+    let started = Instant::now();
     let [half, max] = spread(bed.bind("many", datasets).await?);
     let took = started.elapsed().as_secs_f64();
     let note = format!("{datasets} Datasets and their runtimes, created concurrently by {CREATORS} kubectl processes");
@@ -110,7 +115,8 @@ impl Bed {
         let source = federation.folder().join("source");
         std::fs::create_dir(&source)?;
         std::fs::write(source.join("file"), "content")?;
-        let (datasets, claims) = (Watch::start(&cluster, "datasets")?, Watch::start(&cluster, "pvc")?);
+        let datasets = Watch::start(&cluster, "datasets")?;
+        let claims = Watch::start(&cluster, "pvc")?;
         Ok(Self { datasets, claims, federation, cluster })
     }
 
@@ -139,7 +145,8 @@ impl Bed {
                 .arg(&file);
             makers.push(create.stdout(Stdio::null()).kill_on_drop(true).spawn().context("starting kubectl")?);
         }
-        let (mut first_seen, mut times) = (HashMap::new(), HashMap::new());
+        let mut first_seen = HashMap::new();
+        let mut times = HashMap::new();
         while times.len() < count {
             let changed = tokio::select! {
                 changed = self.datasets.next() => changed?,

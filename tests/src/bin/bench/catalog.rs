@@ -235,7 +235,8 @@ impl Catalog<'_> {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         }
-        let (leader, killed) = (self.hubs.leader().await, Instant::now());
+        let leader = self.hubs.leader().await;
+        let killed = Instant::now();
         self.hubs.kill(leader);
         while self.hubs.leader().await == leader {
             ensure!(killed.elapsed() < LIMIT, "no new leader within {LIMIT:?}");
@@ -281,7 +282,8 @@ impl Catalog<'_> {
             ),
         ];
         let times = 1000;
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for round in 0..3 {
             for (what, sql) in points {
                 eprintln!("indexed, {what}: round {}", round + 1);
@@ -296,7 +298,8 @@ impl Catalog<'_> {
         let note = "point lookups by name and pages of 50, one client; Fluvial over HTTP and TLS, with a \
                     linearizable read before each query; PostgreSQL through pgbench, over TCP without TLS";
         for (case, percent) in [("indexed-p99", 99), ("indexed-p50", 50)] {
-            let (ours, theirs) = (at(&ours, percent), at(&theirs, percent));
+            let ours = at(&ours, percent);
+            let theirs = at(&theirs, percent);
             self.add(case, Unit::Milliseconds, &[ours], (&[theirs], &peer), None, note)?;
             if percent == 99 {
                 self.add("indexed-p99-limit", Unit::Milliseconds, &[ours], (&[20.0], DESIGN), Some(1.0), note)?;
@@ -304,7 +307,8 @@ impl Catalog<'_> {
         }
         self.compare_with_team(&points.map(|(_, sql)| sql), times).await?;
         let scan = "select cluster, count(*) as n, sum(cached_bytes) as b from cache_locations where phase = 'Ready' group by cluster order by b desc";
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for _ in 0..5 {
             theirs.extend(postgres.bench(&format!("{scan};\n"), 1)?);
             ours.push(self.ask(scan).await?.1);
@@ -335,7 +339,8 @@ impl Catalog<'_> {
         while !ask_member("select name from datasets limit 1").await.is_ok_and(|(rows, _)| rows[0].is_object()) {
             ensure!(started.elapsed() < LIMIT, "the member sees no dataset within {LIMIT:?}");
         }
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for sql in statements.iter().cycle().take(times * statements.len()) {
             let sql = sql.replace("NAME", &format!("'{}'", name(rand::random_range(0..self.datasets))));
             // Alternate who asks first, because the second query finds the database pages in memory.
@@ -350,8 +355,9 @@ impl Catalog<'_> {
             theirs.push(administrator.1);
         }
         for (case, percent) in [("team-p99", 99), ("team-p50", 50)] {
-            let (ours, theirs, note) =
-                (at(&ours, percent), at(&theirs, percent), "the indexed queries with a row filter");
+            let ours = at(&ours, percent);
+            let theirs = at(&theirs, percent);
+            let note = "the indexed queries with a row filter";
             self.add(case, Unit::Milliseconds, &[ours], (&[theirs], "an administrator"), Some(1.0), note)?;
         }
         Ok(())
@@ -398,7 +404,9 @@ impl Catalog<'_> {
     async fn read_all(&mut self) -> Result<()> {
         let before = self.resident()?;
         let mut api = self.api().await?;
-        let (mut pages, mut token, mut items) = (Vec::new(), String::new(), 0);
+        let mut pages = Vec::new();
+        let mut token = String::new();
+        let mut items = 0;
         loop {
             let path = format!("{DATASETS}?limit=500&continue={token}");
             let started = Instant::now();

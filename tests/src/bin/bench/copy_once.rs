@@ -53,7 +53,8 @@ pub(crate) fn location(uri: String) -> Result<Location> {
 pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let Arguments { source, target, state, mirror } = arguments;
     std::fs::create_dir_all(&state).context("creating the state directory")?;
-    let (source, mut target) = (location(source)?, location(target)?);
+    let source = location(source)?;
+    let mut target = location(target)?;
     // As in an agent, both ends share their connections and credentials.
     target.context = source.context.clone();
     let sources = vec![SourceMount { path: RelativePath::root(), location: source }];

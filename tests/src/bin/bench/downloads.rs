@@ -30,14 +30,18 @@ struct Runs {
 }
 
 pub(crate) async fn run(files: usize, size: usize, rounds: usize, report: &mut Report) -> Result<()> {
-    let (folder, minio) = (tempfile::Builder::new().prefix("bench-downloads-").tempdir()?, Minio::start());
-    let (folder, azurite) = (folder.path(), Azurite::start());
+    let folder = tempfile::Builder::new().prefix("bench-downloads-").tempdir()?;
+    let minio = Minio::start();
+    let folder = folder.path();
+    let azurite = Azurite::start();
     let [source, copy] = ["source", "copy"].map(|name| folder.join(name).display().to_string());
     fs::create_dir(&source)?;
     (0..files).try_for_each(|number| fs::write(format!("{source}/{number}"), tree::bytes(number as u64, size)))?;
     minio.create_bucket(BUCKET);
-    let (tools, blobs) = (CopyTools::new(&minio, BUCKET, folder)?, azure::remote(&azurite));
-    let (from, to) = (End::Prefix("tree".to_owned()), End::Folder(copy.clone().into()));
+    let tools = CopyTools::new(&minio, BUCKET, folder)?;
+    let blobs = azure::remote(&azurite);
+    let from = End::Prefix("tree".to_owned());
+    let to = End::Folder(copy.clone().into());
     tools.rclone.copy(Setting::Checksum, &source, &tools.remote("one", &from)).await?;
     tools.rclone.run(&[&["copy", &source, &blobs], &RCLONE_FLAGS[..]].concat()).await?;
     nix::unistd::sync();
@@ -72,7 +76,8 @@ pub(crate) async fn run(files: usize, size: usize, rounds: usize, report: &mut R
 /// Syncs the file system and adds that time to the usage `copied`. Then compares the copy with its source, and removes
 /// it.
 async fn finish(copied: Usage, folder: &Path) -> Result<Usage> {
-    let (copy, mut sync) = (folder.join("copy"), Command::new("sync"));
+    let copy = folder.join("copy");
+    let mut sync = Command::new("sync");
     sync.arg("--file-system").arg(&copy);
     let synced = measured::run(sync, &folder.join("sync.log")).await?;
     let compared = Command::new("diff").arg("-rq").arg(folder.join("source")).arg(&copy).output().await?;
@@ -90,7 +95,8 @@ impl Runs {
         let ((peer_name, settings), peer) = fastest.context("no peer has run")?;
         let mut print = |suffix, unit, value: fn(&Usage) -> f64| {
             let [ours, peer] = &[&self.ours, peer].map(|runs| runs.iter().map(value).collect::<Vec<_>>());
-            let (case, note) = (format!("{case}{suffix}"), format!("{work}; {settings}"));
+            let case = format!("{case}{suffix}");
+            let note = format!("{work}; {settings}");
             report.add(Case { area: "transfer", case, unit, ours, peer, peer_name, bar: None, note })
         };
         print("", Unit::Seconds, |run| run.seconds)?;

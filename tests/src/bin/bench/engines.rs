@@ -123,7 +123,8 @@ fn read_warm(directory: &Path, plan: &Plan) -> Result<[f64; WARM.len()]> {
 /// Runs one round of [`CASES`] on a new dataset.
 fn measure(world: &World<'_>, plan: &Plan, contender: &mut Contender) -> Result<[f64; CASES.len()]> {
     let Contender { name, mount, runtime, own, .. } = contender;
-    let (manifest, directory) = (world.folder.join("dataset.json"), world.folder.join("mount"));
+    let manifest = world.folder.join("dataset.json");
+    let directory = world.folder.join("mount");
     let name = *name;
     let dataset = object("Dataset", name, &json!({ "mounts": [mount] }));
     fs::write(&manifest, format!("{}{runtime}{dataset}", engines::secret(world.minio, &[])))?;

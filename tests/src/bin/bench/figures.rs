@@ -118,7 +118,8 @@ pub(crate) struct Line {
 
 impl Line {
     fn of(case: Case<'_>) -> Self {
-        let (ours, peer) = (median(case.ours), median(case.peer));
+        let ours = median(case.ours);
+        let peer = median(case.peer);
         Self {
             area: case.area,
             case: case.case,

@@ -77,7 +77,8 @@ pub(crate) async fn manifest(blocks: &Blocks, files: std::ops::Range<usize>, str
             builder.push(&directory, Entry::DIRECTORY)?;
         }
         let change = stride.filter(|stride| index % stride == 0);
-        let (size, digest) = ((file % 100_000 + change.unwrap_or(0)) as u64, Some(digest(file, change.is_some())));
+        let size = (file % 100_000 + change.unwrap_or(0)) as u64;
+        let digest = Some(digest(file, change.is_some()));
         let entry = File { size, mtime_ns: (1_700_000_000 + file as i64) * 1_000_000_000, mode: 0o644, digest };
         builder.push(&directory.join(&name(file))?, Entry::File(entry))?;
     }
@@ -89,7 +90,8 @@ pub(crate) async fn manifest(blocks: &Blocks, files: std::ops::Range<usize>, str
 
 /// Writes the datasets into a stopped hub's store. Their source does not exist, so no scan replaces their versions.
 async fn populate(data_dir: &Path, each: usize) -> Result<()> {
-    let (blocks, time) = (Blocks::open(&DataDirectory::new(data_dir).blocks())?, Timestamp::now());
+    let blocks = Blocks::open(&DataDirectory::new(data_dir).blocks())?;
+    let time = Timestamp::now();
     let mut datasets = Vec::new();
     for number in 0..DATASETS {
         let mut status = DatasetStatus { observed_generation: 1, scanned_time: Some(time), ..DatasetStatus::default() };
@@ -126,7 +128,8 @@ struct Bench<'a> {
 
 pub(crate) async fn run(files: usize, report: &mut Report) -> Result<()> {
     ensure!(files >= 1000, "--files {files}: must be at least 1000");
-    let (python, each) = (programs::peer("python-sdk")?, files / DATASETS);
+    let python = programs::peer("python-sdk")?;
+    let each = files / DATASETS;
     let mut hubs = Hubs::start(programs::fluvial()?, 1).await?;
     hubs.kill(0);
     eprintln!("generating the manifests of {files} files");
@@ -152,7 +155,8 @@ impl Bench<'_> {
     }
 
     fn add(&mut self, case: &str, unit: Unit, ours: &[f64], peer: (&[f64], &str), note: &str) -> Result<()> {
-        let ((peer, peer_name), note) = (peer, format!("{} files; {note}", self.each * DATASETS));
+        let (peer, peer_name) = peer;
+        let note = format!("{} files; {note}", self.each * DATASETS);
         let bar = (peer_name == DESIGN).then_some(1.0);
         self.report.add(Case { area: "catalog", case: case.to_owned(), unit, ours, peer, peer_name, bar, note })
     }
@@ -164,7 +168,8 @@ impl Bench<'_> {
         let mut connection = Connection::open(&side.addresses[0], &side.tls, Protocol::Http1).await?;
         let mut times = Vec::new();
         for sql in statements {
-            let (path, body) = ("/apis/fluvial.io/v1alpha1/query".into(), json!({ "sql": sql, "format": "table" }));
+            let path = "/apis/fluvial.io/v1alpha1/query".into();
+            let body = json!({ "sql": sql, "format": "table" });
             let call =
                 Call { method: Method::POST, path, content_type: "application/json", body: body.to_string().into() };
             let started = Instant::now();
@@ -201,7 +206,8 @@ impl Bench<'_> {
     fn member(&self) -> Result<Process> {
         let line = self.fluvial(&["token", "create", "--cluster", "a"])?;
         let token = line.split_whitespace().skip_while(|word| *word != "--token").nth(1).context("no token")?;
-        let (hub, data_dir) = (format!("https://{}", self.hubs.address(0)), self.path("member"));
+        let hub = format!("https://{}", self.hubs.address(0));
+        let data_dir = self.path("member");
         self.fluvial(&["member", "join", "--hub", &hub, "--token", token, "--data-dir", &data_dir])?;
         let log = self.hubs.folder().join("member.log");
         let member = Process::start(self.hubs.command().args(["member", "run", "--data-dir", &data_dir]), &log);
@@ -242,7 +248,8 @@ impl Bench<'_> {
                 .collect();
             let ours = self.on_hub(&statements, 1).await?;
             let (theirs, peer) = self.on_duckdb(&statements[..2 * ROUNDS + 1], 1)?;
-            let (case, slowest) = (format!("file-by-{column}"), ours.iter().copied().fold(0.0, f64::max));
+            let case = format!("file-by-{column}");
+            let slowest = ours.iter().copied().fold(0.0, f64::max);
             let note = "Fluvial over HTTPS; DuckDB in process, on the export of all versions";
             self.add(&case, Unit::Milliseconds, &[median(&ours)], (&theirs, &peer), note)?;
             let note = format!("the slowest of {LOOKUPS} random files");
@@ -273,7 +280,8 @@ impl Bench<'_> {
     /// Changes and rescans a dataset until its history is full, and then for half as many rescans again.
     fn history(&mut self) -> Result<()> {
         eprintln!("rescanning");
-        let (source, started) = (self.path("source"), Instant::now());
+        let source = self.path("source");
+        let started = Instant::now();
         fs::create_dir(&source)?;
         self.fluvial(&["dataset", "create", "busy", "--mount", &source, "--wait"])?;
         let measure = |rescans: std::ops::Range<usize>| -> Result<(f64, Value)> {
@@ -285,8 +293,10 @@ impl Bench<'_> {
             Ok((dataset.to_string().len() as f64 / 1024.0, dataset["status"].clone()))
         };
         let total = RESCANS * 3 / 2;
-        let ((full, _), (later, status)) = (measure(0..RESCANS)?, measure(RESCANS..total)?);
-        let (kept, made) = (status["versions"].as_array().map_or(0, Vec::len), &status["version"]);
+        let (full, _) = measure(0..RESCANS)?;
+        let (later, status) = measure(RESCANS..total)?;
+        let kept = status["versions"].as_array().map_or(0, Vec::len);
+        let made = &status["version"];
         let note = format!("a Dataset after {total} rescans in {:.0?}: {kept} of {made} versions", started.elapsed());
         self.add("history", Unit::Kib, &[later], (&[full], &format!("after {RESCANS} rescans")), &note)
     }

@@ -176,7 +176,8 @@ impl Filler {
             scanned_time: Some(self.now),
             ..Default::default()
         };
-        let (storages, placements) = (BTreeMap::new(), [placed]);
+        let storages = BTreeMap::new();
+        let placements = [placed];
         let mut reports: BTreeMap<(String, String), StoredReport> = BTreeMap::new();
         loop {
             dataset.status = Some(status.clone());

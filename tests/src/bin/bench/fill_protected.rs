@@ -83,7 +83,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         version,
         datasets: arguments.datasets,
     };
-    let (running, filler) = (&hub, &filler);
+    let running = &hub;
+    let filler = &filler;
     let batches = (0..filler.datasets).step_by(DATASETS_EACH).map(|from| async move {
         let mut txn = Txn::default();
         for number in from..(from + DATASETS_EACH).min(filler.datasets) {
@@ -114,7 +115,8 @@ impl Filler {
         self.settle(&mut dataset, &[], now - AGE)?;
 
         // Each pair of Storages has the same share of the datasets.
-        let (storages, count) = (Vec::from_iter(self.storages.values()), self.storages.len());
+        let storages = Vec::from_iter(self.storages.values());
+        let count = self.storages.len();
         let status = dataset.status.get_or_insert_default();
         for storage in [number, number + 1 + number / count % (count - 1)].map(|at| storages[at % count]) {
             let uri = Uri::parse(&format!("{}/default/{}", storage.spec.uri, name(number)))?;
@@ -135,7 +137,8 @@ impl Filler {
         ensure!(protection.rules.iter().all(|rule| rule.problem.is_none()), "the rule is not met: {protection:?}");
         let next = protection.scan_time.context("the rule has scheduled no scan")?;
         let passed = next.duration_since(now).mul_f64(rand::random());
-        (status.scanned_time, protection.scan_time) = (Some(now - passed), Some(next - passed));
+        status.scanned_time = Some(now - passed);
+        protection.scan_time = Some(next - passed);
         Ok(dataset)
     }
 

@@ -159,7 +159,8 @@ impl<'a> Fleet<'a> {
     }
 
     async fn make_clusters(&mut self) -> Result<()> {
-        let (side, members) = (self.hubs.side().await, self.plan.members);
+        let side = self.hubs.side().await;
+        let members = self.plan.members;
         let mut makers = JoinSet::new();
         for maker in 0..CREATORS {
             let side = side.clone();
@@ -194,7 +195,8 @@ impl<'a> Fleet<'a> {
     }
 
     async fn all_connected(&mut self) -> Result<()> {
-        let (members, started) = (self.plan.members, Instant::now());
+        let members = self.plan.members;
+        let started = Instant::now();
         let mut reported = Instant::now();
         loop {
             let connected = self.crowds.send("status").await?.connected;
@@ -379,7 +381,8 @@ impl<'a> Fleet<'a> {
         let before = resident(&self.hubs)?;
         let welcomes = self.crowds.send("flap").await?.welcomes;
         let started = Instant::now();
-        let (mut times, mut middle) = (Vec::new(), None);
+        let mut times = Vec::new();
+        let mut middle = None;
         let steady = self.plan.members - self.plan.members.div_ceil(10);
         while started.elapsed() < self.plan.flapping {
             times.push(self.change(steady).await?);

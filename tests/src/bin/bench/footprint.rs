@@ -30,7 +30,8 @@ fn ticks(stat: &str) -> Option<u64> {
 /// The average number of cores that these processes use over `length`.
 pub(crate) async fn cores(processes: &[u32], length: Duration) -> Result<f64> {
     let sum = || processes.iter().map(|process| cpu_seconds(*process)).sum::<Result<f64>>();
-    let (before, started) = (sum()?, Instant::now());
+    let before = sum()?;
+    let started = Instant::now();
     tokio::time::sleep(length).await;
     Ok((sum()? - before) / started.elapsed().as_secs_f64())
 }

@@ -104,7 +104,8 @@ async fn loads(
     }
     let values = |rounds: &[Round], value: fn(&Round) -> f64| rounds.iter().map(value).collect::<Vec<_>>();
     let mut add = |case: String, unit: Unit, peer: (Api, &[Round]), value: fn(&Round) -> f64, bar, note: String| {
-        let (ours, theirs) = (values(&ours, value), values(peer.1, value));
+        let ours = values(&ours, value);
+        let theirs = values(peer.1, value);
         report.add(Case { area: AREA, case, unit, ours: &ours, peer: &theirs, peer_name: peer.0.name(), bar, note })
     };
     let bar = bar(kind, clients);
@@ -132,7 +133,8 @@ async fn watches(plan: &Plan, (hubs, etcd): (&Hubs, &Etcd), report: &mut Report)
     for (at, name) in ["watch-p50", "watch-p99"].into_iter().enumerate() {
         let note = format!("from sending a write until each of {} watchers has received the event", plan.watchers);
         let bar = (name == "watch-p99").then_some(1.0);
-        let (ours, peer) = (&ours[at], &theirs[at]);
+        let ours = &ours[at];
+        let peer = &theirs[at];
         let peer_name = Api::EtcdJson.name();
         report.add(Case {
             area: AREA,
@@ -167,6 +169,8 @@ async fn outages(plan: &Plan, (hubs, etcd): (&mut Hubs, &mut Etcd), report: &mut
         etcd.leader().await;
     }
     let note = "median time from SIGKILL of the leader to the next acknowledged write; bar: at most 1000 ms".to_owned();
-    let (case, unit, peer_name) = ("leader-kill".to_owned(), Unit::Milliseconds, Api::EtcdJson.name());
+    let case = "leader-kill".to_owned();
+    let unit = Unit::Milliseconds;
+    let peer_name = Api::EtcdJson.name();
     report.add(Case { area: AREA, case, unit, ours: &ours, peer: &theirs, peer_name, bar: None, note })
 }

@@ -70,8 +70,9 @@ impl Hubs {
         let line = run(self.command().args(["token", "create", "--hub"]))?;
         let token = line.split_whitespace().skip_while(|word| *word != "--token").nth(1);
         let token = token.with_context(|| format!("no token in {line:?}"))?;
-        let (hub, url, address) =
-            (self.count(), format!("https://{}", self.addresses[0]), format!("127.0.0.1:{}", free_port()));
+        let hub = self.count();
+        let url = format!("https://{}", self.addresses[0]);
+        let address = format!("127.0.0.1:{}", free_port());
         let arguments = ["hub", "join", "--hub", &url, "--token", token, "--listen", &address, "--data-dir"];
         self.lines.extend(self.shape.map(|shape| Line::start(&address, shape)));
         run(self.command().args(arguments).arg(self.data_dir(hub)).args(self.lines.last().map(advertise)))?;

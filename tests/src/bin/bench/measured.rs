@@ -72,7 +72,8 @@ pub(crate) fn during(processes: &[u32], act: impl FnOnce() -> Result<()>) -> Res
     for process in processes {
         std::fs::write(format!("/proc/{process}/clear_refs"), "5").context("resetting the peak memory")?;
     }
-    let (before, started) = (cpu()?, Instant::now());
+    let before = cpu()?;
+    let started = Instant::now();
     act()?;
     let seconds = started.elapsed().as_secs_f64();
     let peak = |process| high_water_kib(&std::fs::read_to_string(format!("/proc/{process}/status")).ok()?);

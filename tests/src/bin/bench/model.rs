@@ -45,11 +45,13 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     });
     let federation = block_in_place(start);
     let rclone = Rclone::new(&minio, federation.folder())?;
-    let (mut ours, mut peer) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut peer = Vec::new();
     for round in 0..rounds {
         eprintln!("round {}", round + 1);
         ours.push(block_in_place(|| measured(&network, || load(&federation.api, &minio, round)))?);
-        let (started, before) = (Instant::now(), network.sent(1));
+        let started = Instant::now();
+        let before = network.sent(1);
         fetch(&rclone, federation.folder(), round).await?;
         peer.push((started.elapsed().as_secs_f64(), since(&network, before)));
     }
@@ -59,7 +61,9 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     let figures = |of: fn(&Cost) -> f64| [&ours, &peer].map(|side| side.iter().map(of).collect::<Vec<_>>());
     let cases = [("ready", Unit::Seconds, figures(|cost| cost.0)), ("from-store", Unit::Mib, figures(|cost| cost.1))];
     for (case, unit, [ours, peer]) in cases {
-        let (case, note, peer_name) = (case.to_owned(), note.clone(), "rclone on each machine");
+        let case = case.to_owned();
+        let note = note.clone();
+        let peer_name = "rclone on each machine";
         report.add(Case { area: AREA, case, unit, ours: &ours, peer: &peer, peer_name, bar: None, note })?;
     }
     Ok(())
@@ -81,7 +85,8 @@ fn start() -> Federation {
 }
 
 fn measured(network: &Network, act: impl FnOnce() -> Result<()>) -> Result<Cost> {
-    let (started, before) = (Instant::now(), network.sent(1));
+    let started = Instant::now();
+    let before = network.sent(1);
     act()?;
     Ok((started.elapsed().as_secs_f64(), since(network, before)))
 }

@@ -191,7 +191,8 @@ pub(crate) fn read_cold(directory: &Path, plan: &Plan, reached: &mut Cold) -> Re
 fn small(directory: &Path, plan: &Plan) -> Result<f64> {
     let paths: Vec<PathBuf> =
         (0..plan.small_files).map(|number| directory.join(format!("small/{number:05}"))).collect();
-    let (mut buffer, started) = (vec![0; 1 << 20], Instant::now());
+    let mut buffer = vec![0; 1 << 20];
+    let started = Instant::now();
     for path in &paths {
         ensure!(read_into(path, &mut buffer)? == SMALL_BYTES as u64, "{} has the wrong length", path.display());
     }
@@ -238,7 +239,8 @@ fn warm(report: &mut Report, plan: &Plan, mount: &Path, source: &Path) -> Result
     ];
     for (case, arguments) in jobs {
         eprintln!("{case}");
-        let (mut ours, mut native) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut native = Vec::new();
         for directory in [mount, source] {
             read_through(&directory.join("large"))?;
         }
@@ -268,7 +270,8 @@ fn small_cached(report: &mut Report, plan: &Plan, world: &World<'_>, source: &Pa
         ("small-limit", None, "not Fluvial: a FUSE server that only answers each open"),
         ("small-limit-no-open", None, "not Fluvial: a FUSE server that is not told of opens"),
     ];
-    let (mut ours, mut native) = (cases.map(|_| Vec::new()), Vec::new());
+    let mut ours = cases.map(|_| Vec::new());
+    let mut native = Vec::new();
     let directory = world.folder.join("mount-again");
     let mount_point = directory.to_str().context("a UTF-8 path")?;
     let second_pass = |directory: &Path| small(directory, plan).and_then(|_| small(directory, plan));

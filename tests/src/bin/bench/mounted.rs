@@ -121,7 +121,8 @@ impl World<'_> {
     /// Mounts with an empty cache. `round` makes the names unique.
     pub(crate) fn mount(&self, kind: Kind, round: usize) -> Result<Mounted> {
         let name = kind.name_in(round);
-        let (directory, cache) = (self.folder.join(format!("mount-{name}")), self.folder.join(format!("cache-{name}")));
+        let directory = self.folder.join(format!("mount-{name}"));
+        let cache = self.folder.join(format!("cache-{name}"));
         fs::create_dir_all(&directory)?;
         fs::create_dir_all(&cache)?;
         let child = match kind {
@@ -139,7 +140,8 @@ impl World<'_> {
     }
 
     fn fluvial(&self, name: &str, directory: &Path) -> Result<()> {
-        let (mount, options) = (format!("s3://{}", self.bucket), s3_options(self.minio));
+        let mount = format!("s3://{}", self.bucket);
+        let options = s3_options(self.minio);
         let mut arguments = vec!["dataset", "create", name, "--mount", &mount, "--wait"];
         arguments.extend(options.iter().map(String::as_str));
         self.server.run(&arguments)?;

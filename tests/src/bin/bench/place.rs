@@ -31,7 +31,8 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
     // Use a fresh cluster for each, so that earlier pods do not use up capacity.
     let [with, without] =
         [json!({}), json!({ INJECTION_LABEL: "false" })].map(|labels| block_in_place(|| measure(nodes, &labels)));
-    let (with, without) = (with?, without?);
+    let with = with?;
+    let without = without?;
     let cases = [
         ("on-holders", "that cache the dataset"),
         ("in-zone", "in the same zone as the caching nodes, including those"),
@@ -41,8 +42,10 @@ pub(crate) async fn run(size: Size, report: &mut Report) -> Result<()> {
             "how many of {PODS} pods ran on those of the {nodes} nodes {which}; the caching nodes \
              fit 384 pods at a time"
         );
-        let (ours, peer) = (&[ours as f64][..], &[peer as f64][..]);
-        let (case, peer_name) = (case.to_owned(), "the scheduler without Fluvial");
+        let ours = &[ours as f64][..];
+        let peer = &[peer as f64][..];
+        let case = case.to_owned();
+        let peer_name = "the scheduler without Fluvial";
         report.add(Case { area: AREA, case, unit: Unit::Pods, ours, peer, peer_name, bar: None, note })?;
     }
     Ok(())

@@ -26,7 +26,8 @@ pub(crate) async fn run(this: &Path, folder: &Path, report: &mut Report) -> Resu
                 fs::write(format!("{source}/{directory}/{file}"), format!("{directory} {file}"))
             })?;
         }
-        let (mut ours, mut peer) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut peer = Vec::new();
         for round in 0..=ROUNDS {
             let changed = "changed".repeat(round + 1);
             fs::write(format!("{source}/7/7"), &changed)?;
@@ -48,7 +49,8 @@ pub(crate) async fn run(this: &Path, folder: &Path, report: &mut Report) -> Resu
             ("", Unit::FilesPerSecond, speed(&ours), speed(&peer), "rclone sync compares sizes and times"),
             ("-rss", Unit::Mib, peak(&ours), peak(&peer), "highest resident memory, the first copy included"),
         ] {
-            let (case, note) = (format!("resync-{thousands}k{suffix}"), note.to_owned());
+            let case = format!("resync-{thousands}k{suffix}");
+            let note = note.to_owned();
             report.add(Case {
                 area: "transfer",
                 case,

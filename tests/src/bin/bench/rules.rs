@@ -74,8 +74,10 @@ async fn until(what: &str, mut probe: impl AsyncFnMut() -> Result<bool>) -> Resu
 
 impl Fleet<'_> {
     fn add(&mut self, case: &str, unit: Unit, ours: f64, limit: f64, note: &str) -> Result<()> {
-        let (case, note) = (format!("rules-{case}"), format!("{} datasets; {note}", self.datasets));
-        let (ours, peer) = (&[ours], &[limit]);
+        let case = format!("rules-{case}");
+        let note = format!("{} datasets; {note}", self.datasets);
+        let ours = &[ours];
+        let peer = &[limit];
         self.report.add(Case { area: "fleet", case, unit, ours, peer, peer_name: DESIGN, bar: Some(1.0), note })
     }
 
@@ -97,7 +99,9 @@ impl Fleet<'_> {
     async fn create(&mut self) -> Result<()> {
         let mut api = self.api().await?;
         for number in 0..CLOUDS {
-            let (cluster, storage, cloud) = (name(number), storage_name(number), format!("cloud-{number}"));
+            let cluster = name(number);
+            let storage = storage_name(number);
+            let cloud = format!("cloud-{number}");
             let metadata = json!({ "name": cluster, "labels": { "fluvial.io/cloud": cloud } });
             api.create("clusters", "Cluster", metadata, json!({})).await?;
             let spec = json!({ "uri": format!("s3://{storage}/fluvial"), "cluster": cluster, "cloud": cloud });
@@ -148,8 +152,8 @@ impl Fleet<'_> {
 
     async fn sample(&self, length: Duration) -> Result<Load> {
         let counts = || {
-            let (scans, health_checks) =
-                (self.storages.iter().map(|it| &it.scans), self.storages.iter().map(|it| &it.health_checks));
+            let scans = self.storages.iter().map(|it| &it.scans);
+            let health_checks = self.storages.iter().map(|it| &it.health_checks);
             let scans: usize = scans.map(|count| count.load(Ordering::Relaxed)).sum();
             let health_checks: usize = health_checks.map(|count| count.load(Ordering::Relaxed)).sum();
             [scans, health_checks, self.stats.count().stored]
@@ -177,7 +181,8 @@ impl Fleet<'_> {
     }
 
     async fn lose_storage(&mut self) -> Result<()> {
-        let (mut api, lost) = (self.api().await?, storage_name(0));
+        let mut api = self.api().await?;
+        let lost = storage_name(0);
         let counting = format!("from homes where storage = '{lost}' and state = 'Ready'");
         let affected = api.number(&format!("select count(*) {counting}")).await?;
         self.storages[0].is_down.store(true, Ordering::Relaxed);
@@ -190,7 +195,9 @@ impl Fleet<'_> {
             ensure!(failed.elapsed() < LIMIT, "the hub has recorded no outage within {LIMIT:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        let (noticed, recorded, cpu) = (failed.elapsed(), Instant::now(), cpu_seconds(self.process()?)?);
+        let noticed = failed.elapsed();
+        let recorded = Instant::now();
+        let cpu = cpu_seconds(self.process()?)?;
 
         let any_counts = format!("select exists (select 1 {counting})");
         until("no lost copy counts", async || Ok(api.number(&any_counts).await? == 0)).await?;
@@ -198,7 +205,8 @@ impl Fleet<'_> {
         // A dataset's risk says that the lost Storage, or the copy in it, is unreachable until its rule has chosen a replacement.
         let any_waits = format!("select exists (select 1 from datasets where at_risk = 1 and risk like '%{lost} is%')");
         until("all replacements are chosen", async || Ok(api.number(&any_waits).await? == 0)).await?;
-        let (planned, cpu) = (recorded.elapsed().as_secs_f64(), cpu_seconds(self.process()?)? - cpu);
+        let planned = recorded.elapsed().as_secs_f64();
+        let cpu = cpu_seconds(self.process()?)? - cpu;
         let replaced = count_replaced(&mut self.api().await?, &lost).await?;
         ensure!(replaced == affected, "{replaced} datasets have a replacement, and {affected} need one");
 
@@ -223,7 +231,8 @@ struct Load {
 
 /// Counts the datasets with a copy in the Storage `lost` whose rule has chosen enough other Storages.
 async fn count_replaced(api: &mut Api, lost: &String) -> Result<usize> {
-    let (mut replaced, mut token) = (0, String::new());
+    let mut replaced = 0;
+    let mut token = String::new();
     loop {
         let mut page = api.get(&format!("{DATASETS}?limit=500&continue={token}")).await?;
         let datasets: Vec<Dataset> = serde_json::from_value(page["items"].take())?;
@@ -249,7 +258,8 @@ impl Api {
     }
 
     async fn post(&mut self, route: &str, body: &Value) -> Result<Bytes> {
-        let (path, body) = (format!("{API}/{route}"), Bytes::from(body.to_string()));
+        let path = format!("{API}/{route}");
+        let body = Bytes::from(body.to_string());
         self.0.succeed(Call { method: Method::POST, path, content_type: "application/json", body }).await
     }
 

@@ -55,7 +55,9 @@ fn outdate_rows(data_dir: &Path) -> Result<()> {
     let seal = find_seal(data_dir).context("the hub has not closed its catalog cleanly")?;
     let catalog = seal.with_extension("db");
     rusqlite::Connection::open(&catalog)?.execute("UPDATE fv_state SET projection = 'earlier'", [])?;
-    let (mut file, mut buffer, mut crc32c) = (File::open(&catalog)?, vec![0; 1 << 20], 0);
+    let mut file = File::open(&catalog)?;
+    let mut buffer = vec![0; 1 << 20];
+    let mut crc32c = 0;
     while let read @ 1.. = file.read(&mut buffer)? {
         crc32c = crc32c::crc32c_append(crc32c, &buffer[..read]);
     }

@@ -192,7 +192,8 @@ async fn routes(plan: &Plan, report: &mut Report) -> Result<()> {
 }
 
 fn add_lines(report: &mut Report, tree: &Tree, route: Route, rounds: &Rounds, mover: CopyTool) -> Result<()> {
-    let (Shape { name, unit, .. }, amount) = (tree.shape, tree.amount());
+    let Shape { name, unit, .. } = tree.shape;
+    let amount = tree.amount();
     let speed = |runs: &[Usage]| runs.iter().map(|run| amount / run.seconds).collect::<Vec<_>>();
     let ours = speed(&rounds.ours);
     let both_ends = route == Route::S3ToS3;
@@ -266,7 +267,8 @@ impl Bench {
     }
 
     fn ends(&self, tree: &str, target: &str, route: Route) -> (End, End) {
-        let (local, remote) = (|name: &str| End::Folder(self.path(name)), |name: &str| End::Prefix(name.to_owned()));
+        let local = |name: &str| End::Folder(self.path(name));
+        let remote = |name: &str| End::Prefix(name.to_owned());
         match route {
             Route::PathToS3 => (local(tree), remote(target)),
             Route::S3ToPath => (remote(tree), local(target)),
@@ -305,7 +307,8 @@ impl Bench {
         let (from, to) = self.ends(tree, &target, route);
         let mut usage = self.movers.copy(mover, &from, &to).await?;
         if check {
-            let (from, to) = (self.movers.remote("one", &from), self.movers.remote("two", &to));
+            let from = self.movers.remote("one", &from);
+            let to = self.movers.remote("two", &to);
             usage = usage.and_then(self.movers.rclone.check(&from, &to).await?);
         }
         self.clean(&target, route).await?;

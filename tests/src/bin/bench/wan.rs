@@ -86,7 +86,8 @@ enum Case {
 impl Case {
     fn measure(self, run: &mut Run<'_>) -> Result<()> {
         let scale = run.scale;
-        let (small, large) = (|files| Workload::small(files, scale), |files, mib| Workload::large(files, mib, scale));
+        let small = |files| Workload::small(files, scale);
+        let large = |files, mib| Workload::large(files, mib, scale);
         match self {
             Self::FromSmall => buckets::copy(run, Direction::From, small(3000)),
             Self::ToSmall => buckets::copy(run, Direction::To, small(3000)),
@@ -129,7 +130,8 @@ pub(crate) async fn run(size: Size, arguments: Arguments, report: &mut Report) -
         // A case blocks this task, so yield between cases to let the caller notice Ctrl-C.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let name = case.to_possible_value().unwrap_or_default().get_name().to_owned();
-        let (started, mut run) = (Instant::now(), Run { name: &name, scale, settings: &settings, report });
+        let started = Instant::now();
+        let mut run = Run { name: &name, scale, settings: &settings, report };
         // The test helpers fail by panicking, so catch the panic and go on with the next case.
         let ended = block_in_place(|| catch_unwind(AssertUnwindSafe(|| case.measure(&mut run))));
         match ended.unwrap_or_else(|_| Err(anyhow!("see the panic above"))) {

@@ -103,7 +103,8 @@ fn scheme(mount: &Mount) -> &str {
 
 /// Changes a dataset's sources, or their options and filters.
 pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<()> {
-    let (namespace, name) = (in_path("namespace", arguments.namespace.of(client))?, &arguments.name);
+    let namespace = in_path("namespace", arguments.namespace.of(client))?;
+    let name = &arguments.name;
     let options = arguments.options.sorted()?;
     let dataset = objects::require::<Dataset>(client, namespace, name).await?;
     let old = &dataset.spec.mounts;
@@ -133,8 +134,10 @@ pub(super) async fn set_source(client: &Client, arguments: SetSource) -> Result<
             mount.encrypt_options.extend(new_secret.references(false));
         }
     }
-    let (path, mut patch) = (path(namespace, name)?, json!({ "spec": { "mounts": mounts } }));
-    let (mut request, has_secrets) = (String::new(), !options.secret.is_empty());
+    let path = path(namespace, name)?;
+    let mut patch = json!({ "spec": { "mounts": mounts } });
+    let mut request = String::new();
+    let has_secrets = !options.secret.is_empty();
     if has_secrets || !arguments.clusters.is_empty() {
         // New clusters, and new values in the same Secret, do not change the spec and so trigger no scan. Request one
         // explicitly.
@@ -204,7 +207,8 @@ pub(super) async fn rename(client: &Client, Rename { name, new_name, namespace }
 /// Fails if the dataset cannot be renamed: it is defined in Kubernetes, is mounted, or is used by an unfinished
 /// operation.
 async fn check_unused(client: &Client, dataset: &Dataset) -> Result<()> {
-    let (namespace, name) = (&dataset.metadata.namespace, dataset.metadata.name.as_str());
+    let namespace = &dataset.metadata.namespace;
+    let name = dataset.metadata.name.as_str();
     if let Some(cluster) = fluvial_kinds::registration::cluster_of(dataset) {
         bail!("it is defined in the Kubernetes cluster \"{cluster}\"");
     }
@@ -237,7 +241,8 @@ async fn rename_in(
     old: &Dataset,
     new: &Dataset,
 ) -> Result<()> {
-    let (old, new) = (&old.metadata.name, &new.metadata.name);
+    let old = &old.metadata.name;
+    let new = &new.metadata.name;
     if names.contains(old) {
         names.retain(|other| other != old && other != new);
         names.push(new.clone());
@@ -259,7 +264,8 @@ async fn rename_in_rules(client: &Client, old: &Dataset, new: &Dataset) -> Resul
 
 /// Moves shares, placements, copies and rules to the new dataset, and deletes the old one.
 async fn replace(client: &Client, old: &Dataset, new: &Dataset) -> Result<()> {
-    let (namespace, name) = (&old.metadata.namespace, &old.metadata.name);
+    let namespace = &old.metadata.namespace;
+    let name = &old.metadata.name;
     match Shares::read(client, old).await {
         Ok(shares) if shares.subjects.is_empty() => {}
         Ok(shares) => {

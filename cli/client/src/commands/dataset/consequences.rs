@@ -55,9 +55,12 @@ fn may_leave_out_more(old: &[Mount], new: &[Mount]) -> bool {
 }
 
 fn after_cutover(dataset: &Dataset, cutover: &Cutover, mounts: &[Mount], asked: Asked) -> Vec<String> {
-    let (name, mirror, storage) = (&dataset.metadata.name, &cutover.source.mount_point, &cutover.storage);
+    let name = &dataset.metadata.name;
+    let mirror = &cutover.source.mount_point;
+    let storage = &cutover.storage;
     let without_patterns = |mount: &Mount| Mount { include: Vec::new(), exclude: Vec::new(), ..mount.clone() };
-    let (old, mut warnings) = (&dataset.spec.mounts, Vec::new());
+    let old = &dataset.spec.mounts;
+    let mut warnings = Vec::new();
     if asked.mounts || asked.secrets || !old.iter().map(without_patterns).eq(mounts.iter().map(without_patterns)) {
         warnings.push(format!(
             "since its cutover the dataset reads from {mirror}, with the options of Storage {storage}; only the patterns \

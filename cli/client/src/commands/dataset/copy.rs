@@ -78,7 +78,8 @@ pub(super) async fn download(client: &Client, version: Version<'_>, target: Path
 /// Uploads or downloads, depending on which argument names a dataset.
 async fn copy(client: &Client, arguments: Arguments) -> Result<Copied> {
     let Arguments { source, destination, force, skip_existing, root, namespace } = arguments;
-    let (namespace, local) = (namespace.of(client), Path::new(&source));
+    let namespace = namespace.of(client);
+    let local = Path::new(&source);
     let into = destination.to_str().filter(|text| text.contains(':')).and_then(in_dataset);
     match (in_dataset(&source), into) {
         (from, Some((dataset, path))) if from.is_none() || local.exists() => {

@@ -60,7 +60,9 @@ impl FileHistory<'_> {
         let lookups = futures::stream::iter(&versions).map(|info| self.entry(info.version.number));
         let entries: Vec<Value> = lookups.buffered(PARALLEL_LOOKUPS).try_collect().await?;
         ensure!(entries.iter().any(Value::is_object), "no version of dataset \"{}\" has {:?}", self.name, self.file);
-        let (mut rows, mut items, mut before) = (Vec::new(), Vec::new(), &Value::Null);
+        let mut rows = Vec::new();
+        let mut items = Vec::new();
+        let mut before = &Value::Null;
         // A version appears once for each time that the source has returned to it.
         let mut timeline = Vec::new();
         for (info, entry) in versions.iter().zip(&entries) {
@@ -117,7 +119,8 @@ impl FileHistory<'_> {
 
     /// The entry at the path in a version, or null.
     async fn entry(&self, number: u64) -> Result<Value> {
-        let (url, number) = (format!("{}/tree", path(self.namespace, self.name)?), number.to_string());
+        let url = format!("{}/tree", path(self.namespace, self.name)?);
+        let number = number.to_string();
         let url = client::with_query(&url, [("root", number.as_str()), ("path", self.file), ("stat", "true")]);
         match client::get(self.client, &url, JSON).await {
             // With status 400, the version has a file in place of one of the path's directories.
@@ -156,7 +159,8 @@ impl FileHistory<'_> {
         } else if erasure.versions.is_empty() {
             return Ok(());
         }
-        let (verb, storages) = (if arguments.dry_run { "would be" } else { "is" }, erasure.storages.join(", "));
+        let verb = if arguments.dry_run { "would be" } else { "is" };
+        let storages = erasure.storages.join(", ");
         let storages = if storages.is_empty() { storages } else { format!(", and from the copies in {storages}") };
         let lines: String = erasure.versions.iter().map(describe).collect();
         output::print(&format!("{file:?} {verb} erased from these versions{storages}:{lines}"))?;

@@ -64,7 +64,9 @@ struct Endpoint {
 }
 
 pub(super) async fn run(client: &Client, arguments: Arguments) -> Result<()> {
-    let (namespace, names, format) = (arguments.namespace.of(client), &arguments.names, arguments.format);
+    let namespace = arguments.namespace.of(client);
+    let names = &arguments.names;
+    let format = arguments.format;
     let mut all = Vec::new();
     for name in names {
         all.push(access(client, &arguments, name).await?);
@@ -89,7 +91,8 @@ async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arg
     let (name, version) = super::common::name_and_version(text, None)?;
     explain_time(client, namespace.of(client), (name, version)).await;
     let dataset = super::common::path(namespace.of(client), name)?;
-    let (machine, ttl) = (machine::id(), ttl.as_secs().to_string());
+    let machine = machine::id();
+    let ttl = ttl.as_secs().to_string();
     let query =
         [("machine", machine.as_str()), ("ttlSeconds", &ttl), ("cluster", cluster.as_deref().unwrap_or_default())];
     let path =
@@ -107,7 +110,8 @@ async fn access(client: &Client, Arguments { namespace, cluster, ttl, .. }: &Arg
 }
 
 fn print(format: Format, namespace: &str, names: &[String], access: &Access, endpoint: &Endpoint) -> Result<()> {
-    let (Access { region, expires_at, .. }, name) = (access, &names[0]);
+    let Access { region, expires_at, .. } = access;
+    let name = &names[0];
     let Endpoint { cluster, url, access_key_id: id, secret_access_key: secret, .. } = endpoint;
     // The member itself reports this URL, and shells and databases evaluate our output, so refuse special characters.
     let is_plain = url.chars().all(|letter| letter.is_ascii_alphanumeric() || ":/.-_[]".contains(letter));
@@ -116,7 +120,8 @@ fn print(format: Format, namespace: &str, names: &[String], access: &Access, end
         _ => bail!("member \"{cluster}\" has the invalid S3 URL {url:?}: correct its --s3-url"),
     };
     let uris: Vec<_> = names.iter().map(|name| format!("s3://{namespace}/{name}/")).collect();
-    let (tls, uri) = (scheme == "https", uris.join(", "));
+    let tls = scheme == "https";
+    let uri = uris.join(", ");
     let note = format!("{uri} from cluster {cluster}, until {expires_at:.0}");
     output::print(&match format {
         Format::Env => format!(

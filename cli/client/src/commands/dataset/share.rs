@@ -104,7 +104,8 @@ impl<'a> Shares<'a> {
     }
 
     async fn write(&self, client: &Client, info: &KindInfo, mut object: Value, old: &Value) -> Result<()> {
-        let (owner, name) = (&self.dataset.metadata, role_name(self.dataset));
+        let owner = &self.dataset.metadata;
+        let name = role_name(self.dataset);
         object["apiVersion"] = json!(format!("{}/{}", info.group, info.version));
         object["kind"] = json!(info.kind);
         object["metadata"] = old.get("metadata").cloned().unwrap_or_else(|| json!({ "name": name }));

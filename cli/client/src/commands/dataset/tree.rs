@@ -108,7 +108,8 @@ impl Total {
     }
 
     fn print(&self, arguments: &Ls) -> Result<()> {
-        let (files, size) = (output::count(self.files, "file", "files"), output::bytes(self.bytes));
+        let files = output::count(self.files, "file", "files");
+        let size = output::bytes(self.bytes);
         match arguments.output {
             Listing::Table => {
                 output::print(&format!("{}: {files}, {size}", fluvial_kinds::uri::redacted(&arguments.place)))

@@ -102,7 +102,8 @@ pub(super) async fn run(client: &Client, command: &Command) -> Result<()> {
     let (dataset, file) =
         if matches!(command, Command::Versions { .. }) { split_path(&target.dataset) } else { (&*target.dataset, "") };
     let (name, version) = name_and_version(dataset, None)?;
-    let (namespace, file) = (target.namespace.of(client), file.trim_start_matches("./").trim_matches('/'));
+    let namespace = target.namespace.of(client);
+    let file = file.trim_start_matches("./").trim_matches('/');
     let file_history = FileHistory { client, namespace, name, file, output: target.output };
     if matches!(command, Command::Lineage(_)) {
         explain_listed_time(client, namespace, (name, version)).await;
@@ -210,7 +211,8 @@ impl History<'_> {
     }
 
     async fn roll_back(&self, version: &str) -> Result<()> {
-        let (name, info) = (self.name, self.change(Method::PUT, "rollback", &[("version", version)]).await?);
+        let name = self.name;
+        let info = self.change(Method::PUT, "rollback", &[("version", version)]).await?;
         let text = format!("{name} stays at {} until `fluvial dataset rollback {name} --release`", summary(&info));
         self.print(&text, &json!(info))
     }
@@ -222,7 +224,8 @@ impl History<'_> {
 }
 
 fn summary(VersionInfo { version, .. }: &VersionInfo) -> String {
-    let (files, size) = (output::count(version.files, "file", "files"), output::bytes(version.bytes));
+    let files = output::count(version.files, "file", "files");
+    let size = output::bytes(version.bytes);
     format!("version {} of {:.0} ({files}, {size}, root {:.12})", version.number, version.time, version.root)
 }
 

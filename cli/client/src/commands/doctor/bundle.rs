@@ -34,7 +34,8 @@ const LEFT_OUT: [&str; 2] = ["annotations", "description"];
 
 pub(super) async fn write(client: Option<&Client>, examination: &Examination, file: &Path) -> Result<()> {
     let pretty = |value: &Value| format!("{value:#}\n").into_bytes();
-    let (version, created) = (env!("CARGO_PKG_VERSION"), jiff::Timestamp::now());
+    let version = env!("CARGO_PKG_VERSION");
+    let created = jiff::Timestamp::now();
     let summary = json!({ "version": version, "created": created, "checked": examination.checked, "findings": examination.findings });
     let mut files = vec![
         ("findings.json".to_owned(), pretty(&summary)),

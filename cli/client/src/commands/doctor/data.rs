@@ -88,7 +88,8 @@ mod tests {
             let time = days.map(|days| now - SignedDuration::from_hours(24 * days));
             of_age(&LastSuccess { key, what: key, time }, now).map(|finding| finding.severity)
         };
-        let (note, warning) = (Some(Severity::Note), Some(Severity::Warning));
+        let note = Some(Severity::Note);
+        let warning = Some(Severity::Warning);
         assert_eq!([None, Some(1), Some(3)].map(|days| severity("hubSnapshot", days)), [note, note, warning]);
         assert_eq!([None, Some(3), Some(9)].map(|days| severity("backup", days)), [None, note, warning]);
     }

@@ -31,7 +31,8 @@ pub(super) struct Checked {
 
 impl Examination {
     fn add(&mut self, severity: Severity, subject: &str, check: &'static str, problem: String, advice: &str) {
-        let (subject, advice) = (subject.to_owned(), advice.to_owned());
+        let subject = subject.to_owned();
+        let advice = advice.to_owned();
         self.findings.push(Finding { severity, subject, check, problem, advice });
     }
 
@@ -57,7 +58,8 @@ impl Examination {
             self.add(if voters == 1 { Note } else { Warning }, "hubs", "majority", problem, "run three in production");
         }
         for hub in &hubs {
-            let (name, address) = (cell(&hub["name"]), cell(&hub["address"]));
+            let name = cell(&hub["name"]);
+            let address = cell(&hub["address"]);
             if let Ok(machine) = Machine::deserialize(&hub["machine"]) {
                 self.checked.hubs += 1;
                 self.findings.extend(machine.findings(&name, &self.version));

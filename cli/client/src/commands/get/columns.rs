@@ -41,10 +41,12 @@ pub(super) fn of(kind: &str) -> Option<Convert> {
 }
 
 fn table<R: Resource>(found: &Value, row: fn(&R) -> Row) -> Result<Value> {
-    let (mut columns, mut rows) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut rows = Vec::new();
     for item in found["items"].as_array().map_or(std::slice::from_ref(found), Vec::as_slice) {
         let object: R = objects::decode(item)?;
-        let ((mut cells, reason), meta) = (row(&object), object.meta());
+        let (mut cells, reason) = row(&object);
+        let meta = object.meta();
         let age = meta.creation_timestamp.map(|created| age(created, Timestamp::now().max(created)));
         cells.insert(0, ("Name", Style::Text, json!(meta.name)));
         cells.extend([("Age", Style::Wide, json!(age)), ("Reason", Style::Text, json!(reason))]);
@@ -69,7 +71,8 @@ fn unmet(conditions: &[Condition], kind: &str) -> Option<String> {
 }
 
 fn dataset(dataset: &Dataset) -> Row {
-    let (unknown, redundancy) = (DatasetStatus::default(), dataset.redundancy());
+    let unknown = DatasetStatus::default();
+    let redundancy = dataset.redundancy();
     let status = dataset.status.as_ref().unwrap_or(&unknown);
     let state = match status.phase {
         DatasetPhase::Failed => "Failed",

@@ -166,7 +166,8 @@ impl Wanted {
 }
 
 pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Result<()> {
-    let (mut wanted, namespace) = (Wanted::parse(&arguments)?, &arguments.namespace);
+    let mut wanted = Wanted::parse(&arguments)?;
+    let namespace = &arguments.namespace;
     if let Some(problem) = NameRule::Dns1123Label.problem(namespace) {
         return Err(anyhow!("namespace \"{}\": {problem}", printable(namespace)));
     }
@@ -182,7 +183,8 @@ pub(super) async fn run(kubeconfig: Option<PathBuf>, arguments: Arguments) -> Re
     warn_of_missing::<Cluster>(&client, &wanted.clusters.names).await;
     warn_of_missing::<Storage>(&client, &wanted.storages.names).await;
     warn_of_missing::<BackupRepository>(&client, &wanted.repositories.names).await;
-    let (mut number, mut conflicts) = (1, 0);
+    let mut number = 1;
+    let mut conflicts = 0;
     while wanted != Wanted::default() {
         let name = if number == 1 { namespace.clone() } else { format!("{namespace}.{number}") };
         let held = objects::get::<AccessGrant>(&client, "", &name).await?;
@@ -211,7 +213,8 @@ async fn take_back(client: &Client, own: &AccessGrantSpec, unwanted: &Wanted) ->
     let grants = objects::list::<AccessGrant>(client, "").await?;
     let is_own =
         |grant: &&AccessGrant| grant.spec.namespaces == own.namespaces && grant.spec.namespace_selector.is_none();
-    let (mut changed, mut rest) = (Vec::new(), unwanted.clone());
+    let mut changed = Vec::new();
+    let mut rest = unwanted.clone();
     for held in grants.iter().filter(is_own) {
         let mut grant = held.clone();
         rest = rest.remove_from(&mut held.spec.clone());

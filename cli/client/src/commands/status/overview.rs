@@ -101,7 +101,9 @@ fn copy(row: &Value) -> Value {
     };
     let synced = row["verified_at"].as_str().and_then(|time| time.parse().ok()).map(when);
     let source = if is_source { json!("(the copy itself)") } else { row["source"].clone() };
-    let (namespace, dataset, uri) = (&row["namespace"], &row["dataset"], &row["uri"]);
+    let namespace = &row["namespace"];
+    let dataset = &row["dataset"];
+    let uri = &row["uri"];
     json!({ "namespace": namespace, "dataset": dataset, "source": source, "copy": uri, "state": state, "last synced": synced })
 }
 

@@ -59,7 +59,8 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
     }
     ended?;
     let count = |outcome: &str| copies.iter().filter(|copy| copy.outcome == outcome).count() as u64;
-    let (adopted, known) = (count(ADOPTED), count(KNOWN));
+    let adopted = count(ADOPTED);
+    let known = count(KNOWN);
     if adopted > 0 {
         eprintln!(
             "warning: adopted copies pass to this fleet; if the fleet that made them still runs, it can no longer update or \
@@ -67,7 +68,8 @@ pub(super) async fn run(client: &Client, Adopt { name, dry_run, output: form }: 
         );
     }
     if form == Form::Table {
-        let (adopted_copies, verb) = (output::count(adopted, "copy", "copies"), if dry_run { "would be " } else { "" });
+        let adopted_copies = output::count(adopted, "copy", "copies");
+        let verb = if dry_run { "would be " } else { "" };
         let advice =
             if adopted > 0 && !dry_run { "; their files were listed, and `fluvial verify` reads them" } else { "" };
         output::print(&if copies.is_empty() {
@@ -103,7 +105,8 @@ fn print(copies: &[Adoption], dry_run: bool) -> Result<()> {
     let row = |copy: &Adoption| {
         let result = if dry_run && copy.outcome == ADOPTED { "Adoptable" } else { copy.outcome.as_str() };
         let version = copy.version.map(|number| number.to_string()).unwrap_or_default();
-        let (tags, sources) = (copy.tags.join(","), copy.sources.join(","));
+        let tags = copy.tags.join(",");
+        let sources = copy.sources.join(",");
         let cells: [&str; 8] =
             [&copy.namespace, &copy.dataset, &copy.path, result, &copy.state, &version, &tags, &sources];
         cells.map(output::plain).to_vec()

@@ -69,7 +69,8 @@ async fn readers(client: &Client, name: &str) -> Result<BTreeSet<String>> {
 }
 
 pub(super) async fn run(client: &Client, Check { name, cluster, output: form }: Check) -> Result<()> {
-    let (mut answers, mut clusters) = (Vec::new(), BTreeSet::from_iter(cluster));
+    let mut answers = Vec::new();
+    let mut clusters = BTreeSet::from_iter(cluster);
     if clusters.is_empty() {
         let own = ask(client, &name, &[("full", "true")]).await?;
         clusters = if own.lent_on.is_empty() { readers(client, &name).await? } else { own.lent_on.clone() };

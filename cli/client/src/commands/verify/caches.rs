@@ -55,7 +55,8 @@ impl Requested {
         repair: bool,
         print: fn(&str) -> Result<()>,
     ) -> Result<()> {
-        let (mut damaged, mut verified) = (0, 0);
+        let mut damaged = 0;
+        let mut verified = 0;
         for CacheLocation { metadata, spec, .. } in &self.caches {
             let what = format!("the verification of the cache in {}", spec.cluster);
             let evaluate = |cache: Option<CacheLocation>| match cache {

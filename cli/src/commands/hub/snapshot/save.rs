@@ -140,7 +140,8 @@ pub(crate) async fn read_stopped_hub(
 /// Tells the hubs that the snapshot was saved, for `fluvial status`. Older hubs keep no such record, which is not an
 /// error.
 async fn record(kubeconfig: Option<PathBuf>, contents: &Contents) -> Result<()> {
-    let (client, path) = (client::connect(kubeconfig).await?, format!("{HUBS}/snapshot/saved"));
+    let client = client::connect(kubeconfig).await?;
+    let path = format!("{HUBS}/snapshot/saved");
     let saved = json!({ "created": contents.header.created, "revision": contents.header.revision });
     match client::write(&client, Method::POST, &path, Some((JSON, &saved))).await {
         Err(failure) if !matches!(failure.code(), Some(403..=405)) => Err(failure.into()),
@@ -155,7 +156,8 @@ async fn download(
     mut request: Value,
     write: &mut impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<bool> {
-    let (client, path) = (client::connect(kubeconfig).await?, format!("{HUBS}/snapshot"));
+    let client = client::connect(kubeconfig).await?;
+    let path = format!("{HUBS}/snapshot");
     let ask = async |request: &Value| {
         let content = Some((JSON, request.to_string().into_bytes()));
         client::open(&client, Call { method: Method::POST, path: &path, content, accept: "*/*" }).await
@@ -186,7 +188,8 @@ async fn download(
 /// the clock has gone back. Other files with such a name are kept, since they may be all that is left of a lost fleet;
 /// their number is returned.
 fn prune(folder: &Path, newest: &Path, fleet: &str, keep: usize) -> std::io::Result<u64> {
-    let (mut older, mut others) = (Vec::new(), 0);
+    let mut older = Vec::new();
+    let mut others = 0;
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
         let path = entry.path();

@@ -64,7 +64,8 @@ impl Changes {
         let is_new = self.scope.asks_for_earlier_time("from_version", status);
         let mut asked =
             |column| self.scope.asks_for(column).then(|| self.scope.versions(column, head, status)).transpose();
-        let (olds, news) = (asked("from_version")?, asked("to_version")?);
+        let olds = asked("from_version")?;
+        let news = asked("to_version")?;
         let mut pairs = Vec::new();
         for to in news.unwrap_or_else(|| status.current_version().into_iter().collect()) {
             let previous = status.versions.iter().rfind(|version| version.number < to.number);
@@ -137,7 +138,8 @@ impl Comparison {
                 Change::Changed { before, after, .. } => (Some(before), Some(after)),
             };
             let path = String::from(path);
-            let (old, new) = (self.old.complete(reading, &path, old)?, self.new.complete(reading, &path, new)?);
+            let old = self.old.complete(reading, &path, old)?;
+            let new = self.new.complete(reading, &path, new)?;
             if old.is_some() || new.is_some() {
                 return Ok(Some(ChangeRow { from: self.from, to: Arc::clone(&self.to), path, old, new }));
             }

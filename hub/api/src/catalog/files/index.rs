@@ -95,7 +95,8 @@ impl FileIndex {
     pub(in crate::catalog) fn is_ready(&self) -> bool {
         let path = self.source.path();
         let check = || {
-            let (revision, catalog) = (self.revision_in(&path)?, CatalogReader::open(&path).ok()?);
+            let revision = self.revision_in(&path)?;
+            let catalog = CatalogReader::open(&path).ok()?;
             let index = database::open_reader(&self.path, BUSY).ok()?;
             for name in heads::changed(&catalog, revision).ok()?? {
                 if let Some(root) = heads::get(&catalog, &name).ok()?.and_then(|head| head.root) {
@@ -238,7 +239,8 @@ impl IndexReader {
     fn matching(&self, patterns: &[String]) -> rusqlite::Result<Option<Vec<i64>>> {
         // No UTF-8 text has the byte FF, so `?1 || x'ff'` sorts after every key that begins with `?1`.
         const SCAN: &str = "SELECT block FROM names WHERE key >= ?1 AND key < ?1 || x'ff' AND key LIKE ?2";
-        let (mut pages, mut seeks) = (Vec::new(), 0);
+        let mut pages = Vec::new();
+        let mut seeks = 0;
         for pattern in patterns.iter().map(|pattern| pattern.to_ascii_lowercase()) {
             let mut waiting = vec![(String::new(), pattern.as_str())];
             while let Some((start, rest)) = waiting.pop() {

@@ -74,7 +74,8 @@ impl<'a> IndexWriter<'a> {
     }
 
     pub fn commit(&mut self) -> Result<(), IndexError> {
-        let (names, digests) = (std::mem::take(&mut self.names), std::mem::take(&mut self.digests));
+        let names = std::mem::take(&mut self.names);
+        let digests = std::mem::take(&mut self.digests);
         self.write("names", names)?;
         self.write("digests", digests)?;
         Ok(self.db.execute_batch("COMMIT")?)
@@ -112,7 +113,8 @@ impl<'a> IndexWriter<'a> {
         let mut select = db.prepare_cached("SELECT block, twin FROM heads WHERE namespace = ?1 AND dataset = ?2")?;
         let row: Option<(Option<i64>, Option<i64>)> =
             select.query_row([namespace, name], |row| row.try_into()).optional()?;
-        let (old, twin) = (row.map(|row| row.0), row.and_then(|row| row.1));
+        let old = row.map(|row| row.0);
+        let twin = row.and_then(|row| row.1);
         let new = root.map(|root| root.parse().map_or(Ok(None), |top| self.add(top))).transpose()?;
         if new == old {
             return Ok(());

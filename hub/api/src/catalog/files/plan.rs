@@ -149,7 +149,8 @@ fn estimate(terms: &[(&str, Test)]) -> (f64, i64) {
 pub(super) fn bind(table: &Table, plan: &str, values: &Filters<'_>) -> rusqlite::Result<Option<Conditions>> {
     let terms: Vec<Term> =
         serde_json::from_str(plan).map_err(|error| rusqlite::Error::ModuleError(error.to_string()))?;
-    let (mut conditions, mut values) = (Vec::new(), values.iter());
+    let mut conditions = Vec::new();
+    let mut values = values.iter();
     for (column, test, is_literal) in terms {
         let column = table.columns[column].name;
         let value = match values.next() {

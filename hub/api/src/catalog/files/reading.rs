@@ -65,7 +65,8 @@ impl FileAccess {
         }
         // Read the position first, then open the index, then the catalog. The index is then no older than the position
         // and no newer than the catalog.
-        let (deadline, path) = (self.deadline.locked().clone(), self.index.source.path());
+        let deadline = self.deadline.locked().clone();
+        let path = self.index.source.path();
         let position = self.index.revision_in(&path);
         let reader = IndexReader::open(&self.index, deadline.clone()).ok().flatten();
         let catalog = CatalogReader::open_snapshot(&path)?;
@@ -164,7 +165,10 @@ impl Reading {
                 Node::Page(entries) => {
                     let Ok(at) = entries.binary_search_by(|it| it.name.as_str().cmp(name)) else { return Ok(None) };
                     match (&entries[at].item, rest) {
-                        (Item::Directory { block: below, .. }, Some(rest)) => (block, path) = (below.hash, rest),
+                        (Item::Directory { block: below, .. }, Some(rest)) => {
+                            block = below.hash;
+                            path = rest;
+                        }
                         (Item::Directory { .. }, None) | (_, Some(_)) => return Ok(None),
                         (item, None) => return Ok(Some(item.entry())),
                     }

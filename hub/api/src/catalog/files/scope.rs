@@ -41,7 +41,8 @@ impl Scope {
         among: Option<BTreeSet<DatasetName>>,
     ) -> Result<Self, Failure> {
         let catalog = reading.catalog.locked();
-        let (mut page, mut after) = (Vec::new(), None);
+        let mut page = Vec::new();
+        let mut after = None;
         match (conditions.value("namespace", Test::Equal), conditions.value("dataset", Test::Equal), among) {
             (Some(namespace), Some(name), _) => page.extend(heads::get(&catalog, &(namespace.into(), name.into()))?),
             (None, Some(name), _) => page = heads::named(&catalog, name)?,

@@ -208,7 +208,8 @@ impl Search {
     /// The next match in the version that is being read.
     fn walk(&mut self) -> Result<Option<(String, Entry)>, ReadError> {
         while let Some(frame) = self.stack.last_mut() {
-            let (at, is_indexed) = (frame.next, frame.is_indexed);
+            let at = frame.next;
+            let is_indexed = frame.is_indexed;
             frame.next += 1;
             let (below, directory) = match &*frame.node {
                 Node::Index { children, .. } if at < children.len() => {

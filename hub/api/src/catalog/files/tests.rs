@@ -51,8 +51,11 @@ impl Fleet {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let store = single_node::start(folder.path(), PROJECTION).await;
-        let (blocks, reads) = (Arc::new(Mutex::new(HashMap::<BlockHash, Bytes>::new())), Arc::new(AtomicUsize::new(0)));
-        let (stored, counted, source) = (blocks.clone(), reads.clone(), Arc::new(Catalog(store.clone())));
+        let blocks = Arc::new(Mutex::new(HashMap::<BlockHash, Bytes>::new()));
+        let reads = Arc::new(AtomicUsize::new(0));
+        let stored = blocks.clone();
+        let counted = reads.clone();
+        let source = Arc::new(Catalog(store.clone()));
         let index = FileIndex::new(folder.path().join("files.db"), source.clone(), move |hash| {
             counted.fetch_add(1, Ordering::SeqCst);
             stored.lock().unwrap().get(hash).cloned()
@@ -78,10 +81,11 @@ impl Fleet {
 
     /// Adds a version with the tag `vNUMBER`, and returns its root.
     async fn push(&mut self, dataset: &str, files: &Files, digested: bool) -> String {
-        let (root, aliases) =
-            (self.manifest(files, digested), Vec::from_iter(digested.then(|| self.manifest(files, false))));
+        let root = self.manifest(files, digested);
+        let aliases = Vec::from_iter(digested.then(|| self.manifest(files, false)));
         let versions = self.histories.entry(dataset.to_owned()).or_default();
-        let (number, tag) = (versions.len() + 1, format!("v{}", versions.len() + 1));
+        let number = versions.len() + 1;
+        let tag = format!("v{}", versions.len() + 1);
         versions
             .push(json!({ "number": number, "root": root, "aliases": aliases, "digested": digested, "tags": [tag] }));
         let status = json!({ "root": root, "version": number, "versions": versions });
@@ -239,7 +243,8 @@ async fn searches_equal_a_full_scan_in_every_state_of_the_index() {
 
 #[tokio::test]
 async fn work_follows_the_change_and_the_index_stays_bounded() {
-    let (mut fleet, mut tree) = (Fleet::start().await, many());
+    let mut fleet = Fleet::start().await;
+    let mut tree = many();
     fleet.push("a", &tree, true).await;
     assert!(fleet.catch_up() > 100);
     let rows = fleet.index_rows();

@@ -188,7 +188,8 @@ fn tls_of(hub: &TestHub, who: TestIdentity) -> Arc<ClientConfig> {
     // No earlier than the authority, which is dated back by a minute.
     let (ago, life) = if who == TestIdentity::Expired { (40, Duration::from_secs(20)) } else { (0, DAY) };
     let ago = SignedDuration::from_secs(ago);
-    let (key, roots) = (KeyPair::generate().unwrap(), hub.authority.cert_pem());
+    let key = KeyPair::generate().unwrap();
+    let roots = hub.authority.cert_pem();
     let at = Timestamp::now().checked_sub(ago).unwrap();
     let leaf = authority.issue_for_key(&key, &identity, &[], at, life).unwrap();
     let bundle = Bundle::new(&leaf.cert_pem, &key, &authority.cert_pem()).unwrap();

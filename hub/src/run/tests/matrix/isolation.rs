@@ -90,7 +90,8 @@ async fn another_clusters_cursor_leaks_nothing() {
     let hub = TestHub::start().await;
     let (id, at) = alpha(&hub).await;
     // All of beta's writes fall between alpha's assignment and its deletion.
-    let (before, last) = (at, beta(&hub).await);
+    let before = at;
+    let last = beta(&hub).await;
     hub.delete(&assignment_key("alpha", &id)).await;
     let mut agent = Agent::connect(hub.channel(Some(&cluster("beta"))), "j", 1, before).await;
     assert!(!agent.welcome().await.full);

@@ -151,7 +151,8 @@ fn add_version(
     let Selected { root, paths, on_demand } = Selected::of(request);
     let sql = "INSERT INTO uses(uid, path, object, bytes, mtime, digest, wanted) VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)";
     let mut insert = connection.prepare_cached(sql).map_err(failed(OP))?;
-    let (selection, mut links) = (Selection::new(&request.paths), 0u64);
+    let selection = Selection::new(&request.paths);
+    let mut links = 0u64;
     for step in walk(request.root, get) {
         let (path, entry) = step.map_err(|error| EngineError::Manifest {
             dataset: request.dataset.name.clone(),
@@ -199,7 +200,8 @@ fn shared_object(
             )
         };
     }
-    let (digest, mut unread) = (file.digest.map(|digest| digest.to_string()), None);
+    let digest = file.digest.map(|digest| digest.to_string());
+    let mut unread = None;
     for donor in donors {
         let sql = if donor.is_replaced { select_from!("previous") } else { select_from!("uses") };
         let values = params![donor.key, path.as_str(), stored(file.size), file.mtime_ns, digest];

@@ -125,7 +125,10 @@ impl Store {
 
     /// Chooses objects to evict to free `aim` bytes, and returns them with their total size.
     fn choose(&self, inner: &Inner, tier: usize, aim: u64, max: usize) -> Result<(Vec<Object>, u64), EngineError> {
-        let (tier, mut chosen, mut sum, mut open) = (key(&self.tiers[tier]), Vec::new(), 0_u64, Vec::new());
+        let tier = key(&self.tiers[tier]);
+        let mut chosen = Vec::new();
+        let mut sum = 0_u64;
+        let mut open = Vec::new();
         let search = inner.index.visit_evictable(&tier, |object| {
             if sum >= aim || chosen.len() >= max {
                 return Ok(ControlFlow::Break(()));
@@ -270,7 +273,8 @@ impl Reservation {
     /// Turns the finished file into an object, which takes over the reserved space. Does nothing if the object exists
     /// or is unreferenced.
     pub(in crate::nodecache) fn keep(&mut self, checksums: &Checksums, tag: Option<&str>) -> Result<(), EngineError> {
-        let (tier, id) = (&self.store.tiers[self.tier], &self.object);
+        let tier = &self.store.tiers[self.tier];
+        let id = &self.object;
         let mut inner = self.store.lock();
         if inner.index.tier_of(id)?.is_some() {
             return Ok(());

@@ -20,7 +20,8 @@ async fn loaded(bed: &Bed, contents: &[u8]) -> (NodeCache, CacheRequest, PathBuf
 
 /// Flips a bit as a disk would, without changing the file's time.
 fn rot(cached: &Path, offset: usize) {
-    let (mut contents, time) = (fs::read(cached).unwrap(), cached.metadata().unwrap().modified().unwrap());
+    let mut contents = fs::read(cached).unwrap();
+    let time = cached.metadata().unwrap().modified().unwrap();
     contents[offset] ^= 1;
     overwrite(cached, &contents);
     fs::File::open(cached).unwrap().set_modified(time).unwrap();
@@ -30,7 +31,8 @@ fn rot(cached: &Path, offset: usize) {
 #[tokio::test]
 async fn a_checked_read_of_a_damaged_block_removes_the_file() {
     for (size, is_from_earlier_release) in [(1000, false), (3 * MIB + 5, false), (3 * MIB + 5, true)] {
-        let (bed, contents) = (Bed::new(open), (0..size).map(|at| (at % 251) as u8).collect::<Vec<_>>());
+        let bed = Bed::new(open);
+        let contents = (0..size).map(|at| (at % 251) as u8).collect::<Vec<_>>();
         let (mut engine, request, cached) = loaded(&bed, &contents).await;
         if is_from_earlier_release {
             engine.stop().await;

@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn load_phase_follows_fluid_status() {
-        let (work, dataset) = (work(&[]), FluidStatus { cached_bytes: 7, ..FluidStatus::default() });
+        let work = work(&[]);
+        let dataset = FluidStatus { cached_bytes: 7, ..FluidStatus::default() };
         let phase = |status: Value| report(&work, &dataset, &status).phase;
         assert_eq!(phase(Value::Null), LoadPhase::Loading);
         assert_eq!(phase(json!({ "phase": "Executing" })), LoadPhase::Loading);

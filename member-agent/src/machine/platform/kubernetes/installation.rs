@@ -104,7 +104,8 @@ impl Installation {
             return Ok(());
         }
         let given = |key| kept.get(key).filter(|text| !text.is_empty()).cloned().ok_or(Error::Incomplete { key });
-        let (hub, token) = (given("hub")?, given("token"));
+        let hub = given("hub")?;
+        let token = given("token");
         let (token, service_account) = match (token, given("hub-pin")) {
             (Err(_), Ok(pin)) => (String::new(), Some((TOKEN_FILE.into(), pin.trim().parse().map_err(Error::Pin)?))),
             (token, _) => (token?, None),
@@ -172,7 +173,8 @@ impl Installation {
 
     /// Saves the identity after each renewal, and sets the owner references. Never returns.
     pub async fn keep(&self, data_dir: &Path) {
-        let (mut kept, mut owned) = (None, false);
+        let mut kept = None;
+        let mut owned = false;
         loop {
             let certificate = std::fs::read(data_dir.join("cert.pem")).ok();
             if kept != certificate {

@@ -40,7 +40,8 @@ impl Kubernetes {
     /// # Errors
     /// The problem that blocks the job.
     pub async fn reconcile_process(&self, work: &ProcessWork, has_started: bool) -> Result<ProcessReport, Problem> {
-        let (namespace, name) = (&work.dataset.namespace, &work.name);
+        let namespace = &work.dataset.namespace;
+        let name = &work.name;
         if namespace == self.client.default_namespace() && runs_as_agent(work) {
             let message = "a job must not use the service account of an agent, which has its cloud identity".to_owned();
             return Err(problem(Reason::AccessDenied, message, false));

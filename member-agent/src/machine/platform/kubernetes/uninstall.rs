@@ -75,7 +75,8 @@ impl Object {
     }
 
     fn api(self, client: &Client) -> Api<DynamicObject> {
-        let (client, resource) = (client.clone(), self.resource());
+        let client = client.clone();
+        let resource = self.resource();
         if self.is_namespaced {
             Api::default_namespaced_with(client, &resource)
         } else {

@@ -83,7 +83,8 @@ fn agent(host: &Host, profile: Option<String>, sts: &str) -> Result<Source, Fail
     {
         return Ok(source);
     }
-    let (role, uri) = (host.var("ALIBABA_CLOUD_ECS_METADATA"), host.var("ALIBABA_CLOUD_CREDENTIALS_URI"));
+    let role = host.var("ALIBABA_CLOUD_ECS_METADATA");
+    let uri = host.var("ALIBABA_CLOUD_CREDENTIALS_URI");
     let has_metadata = !host.is_true("ALIBABA_CLOUD_ECS_METADATA_DISABLED");
     let provider = match Profiles::load(host, profile.or_else(|| host.var("ALIBABA_CLOUD_PROFILE")))? {
         Some(profiles) => profiles.provider(sts),
@@ -133,7 +134,8 @@ fn assumed_role(base: Source, role: Role, sts: &str) -> Source {
 
 /// RAM Roles for Service Accounts (RRSA).
 fn oidc_role(file: String, issuer: String, role: Role, sts: &str) -> Source {
-    let (name, input) = (format!("Alibaba Cloud OIDC role {}", role.arn), (file, issuer, role, sts.to_owned()));
+    let name = format!("Alibaba Cloud OIDC role {}", role.arn);
+    let input = (file, issuer, role, sts.to_owned());
     Source::Renewed(Provider::new(name, input, |host, (file, issuer, role, sts)| async move {
         let provider =
             AssumeRoleWithOidcCredentialProvider::new().with_oidc_token_file(file).with_oidc_provider_arn(issuer);

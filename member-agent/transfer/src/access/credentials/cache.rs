@@ -67,9 +67,12 @@ impl Provider {
     /// For a metadata service that was not configured explicitly and may not exist on this machine. If the service is
     /// silent or has no identity, `otherwise` is asked instead, but only until the service has given a credential once.
     pub(super) fn unless_absent(self, otherwise: Self) -> Self {
-        let (fingerprint, exists) = (fingerprint(&(&self, &otherwise)), Arc::new(AtomicBool::new(false)));
+        let fingerprint = fingerprint(&(&self, &otherwise));
+        let exists = Arc::new(AtomicBool::new(false));
         let fetch = move |host: Host| {
-            let (first, otherwise, exists) = (self.fetch(&host), otherwise.clone(), exists.clone());
+            let first = self.fetch(&host);
+            let otherwise = otherwise.clone();
+            let exists = exists.clone();
             async move {
                 match first.await {
                     Err(absent) if absent.kind != Kind::Transient && !exists.load(Ordering::Relaxed) => {
@@ -86,7 +89,8 @@ impl Provider {
 
     /// For a metadata service that may still be starting: for `period` from now, its silence does not mean that it is absent.
     pub(super) fn starting_within(self, period: Duration) -> Self {
-        let (fingerprint, end) = (fingerprint(&(&self, period)), tokio::time::Instant::now() + period);
+        let fingerprint = fingerprint(&(&self, period));
+        let end = tokio::time::Instant::now() + period;
         let excused = move |failure: Failure| match failure.kind {
             Kind::Unanswered if tokio::time::Instant::now() < end => Failure::transient(failure.why),
             _ => failure,
@@ -198,9 +202,10 @@ impl State {
     fn record(&mut self, result: Result<Credential, Failure>, now: SystemTime) -> Result<Arc<Secret>, Failure> {
         match result {
             Ok(Credential { secret, expires }) => {
-                let (secret, life) =
-                    (Arc::new(secret), expires.map(|end| end.duration_since(now).unwrap_or(DOUBTFUL_LIFE)));
-                (self.lease, self.failed) = (Some(Lease { secret: secret.clone(), obtained: now, life }), None);
+                let secret = Arc::new(secret);
+                let life = expires.map(|end| end.duration_since(now).unwrap_or(DOUBTFUL_LIFE));
+                self.lease = Some(Lease { secret: secret.clone(), obtained: now, life });
+                self.failed = None;
                 Ok(secret)
             }
             Err(failure) => {
@@ -297,7 +302,8 @@ impl Slot {
             if state.refused.is_some_and(|at| at.elapsed() < REFUSAL_PAUSE) {
                 return false;
             }
-            (state.lease, state.refused) = (None, Some(Instant::now()));
+            state.lease = None;
+            state.refused = Some(Instant::now());
         }
         true
     }
@@ -312,8 +318,11 @@ mod tests {
     /// Makes 100 requests a second for ten minutes, with a token service that is down in the seconds of `outage`.
     /// Returns the numbers of exchanges, of requests that waited, and of requests that failed.
     fn simulate(life: u64, outage: Range<u64>) -> (u32, u32, u32) {
-        let (mut state, mut end) = (State::default(), SystemTime::UNIX_EPOCH);
-        let (mut exchanges, mut waits, mut failures) = (0, 0, 0);
+        let mut state = State::default();
+        let mut end = SystemTime::UNIX_EPOCH;
+        let mut exchanges = 0;
+        let mut waits = 0;
+        let mut failures = 0;
         for tick in 0..60_000 {
             let now = SystemTime::UNIX_EPOCH + Duration::from_millis(tick * 10);
             let step = state.step(now);

@@ -114,7 +114,8 @@ impl Failure {
     }
 
     pub(super) fn into_error(self, op: &'static str, backend: &str) -> TransferError {
-        let (backend, why) = (backend.to_owned(), self.why);
+        let backend = backend.to_owned();
+        let why = self.why;
         match self.kind {
             Kind::Invalid => TransferError::BadLocation { uri: backend, why },
             Kind::Refused => TransferError::CredentialsRefused { op, backend, code: why },

@@ -40,7 +40,8 @@ const SYSTEM: [&str; 3] = ["/bin", "/sbin", "/usr"];
 
 /// The absolute paths of all credential files and directories, whether they exist or not.
 pub(crate) fn all(environment: &Environment, home: Option<&Path>) -> Vec<PathBuf> {
-    let (named, in_home) = (|name: &str| environment.get(name).map(PathBuf::from), |name: &str| Some(home?.join(name)));
+    let named = |name: &str| environment.get(name).map(PathBuf::from);
+    let in_home = |name: &str| Some(home?.join(name));
     let expanded = |path: PathBuf| match path.strip_prefix("~") {
         Ok(below) => std::path::absolute(home?.join(below)).ok(),
         Err(_) => std::path::absolute(&path).ok(),
@@ -98,7 +99,8 @@ mod tests {
     #[test]
     fn files_that_profiles_and_credential_files_name_are_included() {
         let folder = tempfile::tempdir().unwrap();
-        let (home, google) = (folder.path(), folder.path().join("google.json"));
+        let home = folder.path();
+        let google = folder.path().join("google.json");
         let profiles = "[profile a]\nweb_identity_token_file = ~/token\n\
                         [profile b]\ncredential_process = /bin/sh '/opt/get keys' --from=/opt/vault /\n";
         let federated = json!({ "source_credentials": { "credential_source": { "file": "/opt/proof" } } });

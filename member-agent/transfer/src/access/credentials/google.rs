@@ -45,7 +45,8 @@ impl From<reqsign_google::Credential> for Credential {
 
 pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
     settings.one_identity(&["credential", "token"])?;
-    let (host, target) = (&settings.host, settings.option(IMPERSONATE));
+    let host = &settings.host;
+    let target = settings.option(IMPERSONATE);
     let configured = url_var(host, &["STORAGE_EMULATOR_HOST", "CLOUDSDK_API_ENDPOINT_OVERRIDES_STORAGE"], "http")?;
     let configured = configured.map(|url| url.trim_end_matches("/storage/v1").to_owned());
     let endpoint = settings.url("endpoint")?.or(configured).unwrap_or_else(|| STORAGE.to_owned());
@@ -64,7 +65,8 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<Resolved, Failure> {
         let base =
             source.ok_or_else(|| Failure::invalid(format!("`{IMPERSONATE}` needs a key or `credentials=agent`")))?;
         let iam = url_var(host, &["CLOUDSDK_API_ENDPOINT_OVERRIDES_IAMCREDENTIALS"], "https")?;
-        let (iam, target) = (iam.as_deref().unwrap_or(IAM), plain(IMPERSONATE, &target, "-_.@")?);
+        let iam = iam.as_deref().unwrap_or(IAM);
+        let target = plain(IMPERSONATE, &target, "-_.@")?;
         let url = format!("{iam}/v1/projects/-/serviceAccounts/{target}:generateAccessToken");
         let name = format!("impersonation of {target}");
         source = Some(Source::Renewed(Provider::new(name, (base, url), |host, (base, url)| async move {
@@ -93,7 +95,8 @@ fn stored_key(text: &str) -> Result<Value, &'static str> {
 /// The first source of credentials that is configured on the agent's machine.
 fn agent(host: &Host, scope: &'static str) -> Result<Provider, Failure> {
     const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
-    let (named, gcloud) = (host.var(VARIABLE), host.var("CLOUDSDK_CONFIG"));
+    let named = host.var(VARIABLE);
+    let gcloud = host.var("CLOUDSDK_CONFIG");
     let login = format!("{}/application_default_credentials.json", gcloud.as_deref().unwrap_or("~/.config/gcloud"));
     let (name, path) = named.clone().map_or(("Google application default credentials", login), |path| (VARIABLE, path));
     // The file's text is part of the cached identity, so that new work uses a new login at once.
@@ -166,7 +169,8 @@ async fn grant(host: &Host, file: &Value, form: String) -> Result<Credential, Fa
 }
 
 async fn service_account(host: &Host, key: &Value, scope: &str) -> Result<Credential, Failure> {
-    let (now, private) = (Timestamp::now().as_second(), field(key, "private_key")?.to_owned());
+    let now = Timestamp::now().as_second();
+    let private = field(key, "private_key")?.to_owned();
     let claims =
         json!({ "iss": field(key, "client_email")?, "scope": scope, "aud": TOKENS, "iat": now, "exp": now + 3600 });
     let mut header = json!({ "alg": "RS256", "typ": "JWT" });
@@ -203,12 +207,13 @@ async fn impersonate(
 
 /// Performs workload identity federation as far as obtaining a token from Google's STS.
 async fn federated(host: &Host, file: &Value) -> Result<Credential, Failure> {
-    let (audience, kind, url) =
-        (field(file, "audience")?, field(file, "subject_token_type")?, field(file, "token_url")?);
+    let audience = field(file, "audience")?;
+    let kind = field(file, "subject_token_type")?;
+    let url = field(file, "token_url")?;
     let mut source = file["credential_source"].clone();
     if source["environment_id"] == "aws1" {
-        let (config, proof) =
-            (ExternalAccountConfig::new(audience, kind, url), aws_proof(host, &source, audience).await?);
+        let config = ExternalAccountConfig::new(audience, kind, url);
+        let proof = aws_proof(host, &source, audience).await?;
         return host
             .ask(ExternalAccountCredentialProvider::from_subject_token(config, proof).with_scope(PLATFORM_SCOPE))
             .await;

@@ -121,7 +121,8 @@ impl Host {
         }
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
         let run = async {
-            let (mut child, mut output) = (command.spawn()?, Vec::new());
+            let mut child = command.spawn()?;
+            let mut output = Vec::new();
             if let Some(stdout) = child.stdout.take() {
                 stdout.take(MAX_ANSWER as u64).read_to_end(&mut output).await?;
             }
@@ -138,7 +139,8 @@ impl Host {
     /// The body of a successful response. A redirect is a failure.
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Bytes, Failure> {
         let request = reqwest::Request::try_from(request).map_err(|_| unsendable())?;
-        let (server, is_metadata) = (request.url().origin().ascii_serialization(), is_metadata(request.url()));
+        let server = request.url().origin().ascii_serialization();
+        let is_metadata = is_metadata(request.url());
         if is_metadata && !self.is_this_machine() {
             return Err(Failure::refused(format!("{server} is a metadata service, which this location may not ask")));
         }
@@ -234,7 +236,8 @@ pub(super) fn is_metadata(url: &Url) -> bool {
 /// Classifies an error response. Only its code is repeated, because the message can quote the request.
 fn refusal(server: &str, status: StatusCode, body: &[u8]) -> Failure {
     const BUSY: [&str; 4] = ["Throttl", "RequestLimitExceeded", "IDPCommunicationError", "temporarily_unavailable"];
-    let (json, text) = (serde_json::from_slice::<Value>(body).unwrap_or_default(), String::from_utf8_lossy(body));
+    let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
+    let text = String::from_utf8_lossy(body);
     let code = [&json["error"], &json["error"]["status"], &json["Code"]].into_iter().find_map(Value::as_str);
     let code = code
         .or_else(|| text.split_once("<Code>")?.1.split('<').next())
@@ -328,7 +331,8 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_of_the_machine_is_reachable_unless_it_is_lent() {
-        let (host, file) = (Host::default(), tempfile::NamedTempFile::new().unwrap());
+        let host = Host::default();
+        let file = tempfile::NamedTempFile::new().unwrap();
         assert_eq!((host.var("PATH"), host.home()), (None, None));
         assert!(host.read_if_present(file.path().to_str().unwrap()).is_err());
         assert!(host.run("true", &[]).await.is_err());

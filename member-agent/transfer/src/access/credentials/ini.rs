@@ -15,13 +15,15 @@ pub(super) fn parse(path: &str, text: &str) -> Result<BTreeMap<String, Section>,
     // The last setting that was not nested: its indentation and, if it has no value, its name.
     let mut outer: Option<(usize, Option<String>)> = None;
     for (index, whole) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let (line, depth) = (whole.trim(), whole.len() - whole.trim_start().len());
+        let line = whole.trim();
+        let depth = whole.len() - whole.trim_start().len();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
         let inside = outer.clone().filter(|(outer, _)| depth > *outer);
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            (heading, outer) = (name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" "), None);
+            heading = name.replace(['"', '\''], "").split_whitespace().collect::<Vec<_>>().join(" ");
+            outer = None;
             sections.entry(heading.clone()).or_default();
         } else if let Some((name, value)) = line.split_once(['=', ':']) {
             let mut name = name.trim().to_ascii_lowercase();

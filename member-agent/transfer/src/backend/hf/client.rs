@@ -99,7 +99,10 @@ impl Client {
         url: &Url,
         want: Want,
     ) -> Result<Answer, TransferError> {
-        let (mut url, mut is_at_hub, mut etag, mut linked_size) = (url.clone(), true, None, None);
+        let mut url = url.clone();
+        let mut is_at_hub = true;
+        let mut etag = None;
+        let mut linked_size = None;
         for _ in 0..MAX_REDIRECTS {
             is_at_hub &= self.is_hub(&url);
             let reply = self.send(op, path, &url, want, is_at_hub).await?;
@@ -159,7 +162,9 @@ impl Client {
     }
 
     fn error(&self, op: &'static str, path: &str, reply: &Reply, is_at_hub: bool) -> TransferError {
-        let (backend, path, status) = (self.name.clone(), path.to_owned(), reply.status.as_u16());
+        let backend = self.name.clone();
+        let path = path.to_owned();
+        let status = reply.status.as_u16();
         let code = reply.header("x-error-code").unwrap_or_default();
         let message = reply.header("x-error-message").unwrap_or_default();
         let refused = |advice| {

@@ -245,7 +245,8 @@ fn size_of_file(reply: &Reply) -> Option<u64> {
 
 /// The bytes of a range, if the reply has exactly them or the whole file.
 fn range_of(reply: &Reply, blob: &Blob, offset: u64, length: u64) -> Option<Bytes> {
-    let (end, received) = (blob.size.min(offset.saturating_add(length)), reply.body.len() as u64);
+    let end = blob.size.min(offset.saturating_add(length));
+    let received = reply.body.len() as u64;
     match reply.status {
         _ if offset >= end => Some(Bytes::new()),
         StatusCode::OK if received == blob.size => Some(reply.body.slice(offset as usize..end as usize)),

@@ -29,7 +29,8 @@ fn listed(keys: &BTreeSet<String>, page_size: usize, store: Store) -> (Vec<Strin
     let order = |key: &str| if store == Store::ByDirectory { key.replace('/', "\0") } else { key.to_owned() };
     let mut sorted: Vec<_> = keys.iter().map(|key| (order(key), key)).collect();
     sorted.sort();
-    let (requests, sorted) = (&Cell::new(0), &sorted);
+    let requests = &Cell::new(0);
+    let sorted = &sorted;
     let page = |KeyRange { prefix, after, token }| async move {
         requests.set(requests.get() + 1);
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -44,7 +45,9 @@ fn listed(keys: &BTreeSet<String>, page_size: usize, store: Store) -> (Vec<Strin
         Ok(Page { next: rest.next().and(objects.last().cloned()).unwrap_or_default(), objects })
     };
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap().block_on(async {
-        let ((sender, mut receiver), began, mut found) = (mpsc::channel(2), Instant::now(), Vec::new());
+        let (sender, mut receiver) = mpsc::channel(2);
+        let began = Instant::now();
+        let mut found = Vec::new();
         let receive = async {
             while let Some(page) = receiver.recv().await {
                 found.extend(page);

@@ -263,7 +263,9 @@ pub(super) fn hard_link(
     to: &RelativePath,
 ) -> io::Result<bool> {
     let Some((source, old, opened)) = open_version(from_root, from, tag)? else { return Ok(false) };
-    let (found, (target, new), temporary) = (opened.metadata()?, Directory::holding(root, to, true)?, temporary_name());
+    let found = opened.metadata()?;
+    let (target, new) = Directory::holding(root, to, true)?;
+    let temporary = temporary_name();
     if !is_changeable(&found) || linkat(&source.0, old, &target.0, temporary.as_str(), AtFlags::empty()).is_err() {
         return Ok(false);
     }

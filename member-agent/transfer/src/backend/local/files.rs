@@ -100,7 +100,8 @@ impl Inner {
             }
             return access(&self.root, full);
         };
-        let (boundary, real) = (boundary.canonicalize()?, full.canonicalize()?);
+        let boundary = boundary.canonicalize()?;
+        let real = full.canonicalize()?;
         if !real.starts_with(&boundary) {
             return Err(io::Error::new(OUTSIDE, "the link leads outside the claim or the allowed host directory"));
         }

@@ -79,7 +79,8 @@ impl InPlace {
             ErrorKind::DirectoryNotEmpty => advice::DIRECTORY_IN_THE_WAY,
             _ => return error,
         };
-        let (backend, code) = (self.name().to_owned(), format!("{:?}", source.kind()));
+        let backend = self.name().to_owned();
+        let code = format!("{:?}", source.kind());
         TransferError::Refused { op, backend, path: path.to_string(), code, advice }
     }
 
@@ -160,7 +161,8 @@ impl Reader for InPlace {
         self.run("probe", &RelativePath::root(), |root, top| match Directory::open(root, top, false) {
             Err(error) if error.kind() == ErrorKind::NotFound => write::probe(root),
             directory => {
-                let (directory, name) = (directory?, temporary_name());
+                let directory = directory?;
+                let name = temporary_name();
                 let written = directory.create(&name, 0).and_then(|out| write::write_sparse(&out, 0, b"1"));
                 directory.remove(&name).and(written)
             }
@@ -297,7 +299,9 @@ impl StorageBackend for InPlace {
         }
         let inner = &self.tree.inner;
         inner.check_open(path)?;
-        let (root, below, under_way) = (inner.root.clone(), path.clone(), inner.calls.begin());
+        let root = inner.root.clone();
+        let below = path.clone();
+        let under_way = inner.calls.begin();
         let written = self.writers.run(move |open| {
             let _under_way = under_way;
             // The directory may have been removed since the last file.
@@ -326,7 +330,8 @@ impl StorageBackend for InPlace {
     ) -> Result<Option<Written>, TransferError> {
         self.tree.inner.check_replaceable(path)?;
         let Some((source, _)) = from.open_local(below).await? else { return Ok(None) };
-        let (file, tag) = (*file, tag.clone());
+        let file = *file;
+        let tag = tag.clone();
         self.run("copy", path, move |root, path| {
             let is_listed = || source.metadata().map(|found| tag_of(&found) == tag && found.len() == file.size);
             if !is_listed()? {
@@ -416,7 +421,8 @@ impl StorageBackend for InPlace {
         receipts: &[String],
     ) -> Result<Written, TransferError> {
         self.temporaries.ended(upload);
-        let (upload, file) = (upload.to_owned(), *file);
+        let upload = upload.to_owned();
+        let file = *file;
         self.run("write", path, move |root, path| {
             let (directory, name) = Directory::holding(root, path, false)?;
             publish(&directory, &upload, name, &open_upload(&directory, &upload)?, &file)

@@ -50,7 +50,8 @@ pub(super) fn with_directory_of_series<T>(write: impl FnOnce(&mut OpenDirectory)
 pub async fn on_one_thread<T: Send + 'static>(
     series: impl Future<Output = Result<T, TransferError>> + Send + 'static,
 ) -> Result<T, TransferError> {
-    let (runtime, dropped) = (Handle::current(), CancellationToken::new());
+    let runtime = Handle::current();
+    let dropped = CancellationToken::new();
     let _guard = dropped.clone().drop_guard();
     let shared = Series { dropped: dropped.clone(), directory: RefCell::default() };
     let series = Box::pin(SERIES.scope(shared, dropped.run_until_cancelled_owned(series)));
@@ -67,7 +68,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_series_stays_on_its_thread_and_begins_no_call_once_it_is_dropped() {
-        let ((begin, begun), (end, ended)) = (oneshot::channel(), oneshot::channel());
+        let (begin, begun) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
         let (release, released) = std::sync::mpsc::channel::<()>();
         let series = tokio::spawn(on_one_thread(async move {
             let own = thread::current().id();

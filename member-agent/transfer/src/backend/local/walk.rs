@@ -36,7 +36,8 @@ const BURST: usize = 512;
 
 /// Sends every entry of the backend except temporary files, which it returns; stops if the receiver is dropped.
 pub(super) fn walk(inner: &Inner, found: &mpsc::Sender<Found>) -> Result<Vec<Found>, TransferError> {
-    let (mut walk, metadata) = (Walk::new(inner, found), root_metadata(inner)?);
+    let mut walk = Walk::new(inner, found);
+    let metadata = root_metadata(inner)?;
     match inner.single_file() {
         Some(name) if inner.view.selector.skips(name.as_str(), false) => {}
         Some(name) => {
@@ -126,7 +127,8 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn new(inner: &'a Inner, found: &'a mpsc::Sender<Found>) -> Self {
-        let (pass, user) = (inner.view.selector.pass(), geteuid().as_raw());
+        let pass = inner.view.selector.pass();
+        let user = geteuid().as_raw();
         Self {
             inner,
             found,
@@ -168,7 +170,8 @@ impl<'a> Walk<'a> {
 
     /// Visits one entry of a directory. Returns whether it exists.
     fn look_up(&mut self, directory: &RelativePath, path: &RelativePath) -> Result<bool, TransferError> {
-        let (full, name) = (self.inner.full(path), OsStr::new(path.name().unwrap_or_default()));
+        let full = self.inner.full(path);
+        let name = OsStr::new(path.name().unwrap_or_default());
         match fs::symlink_metadata(&full) {
             Ok(metadata) => {
                 self.visit(directory, name, &full, Some(metadata.file_type()), || Ok(metadata)).map(|()| true)
@@ -180,7 +183,8 @@ impl<'a> Walk<'a> {
 
     /// Visits the entries whose names begin with one of `starts`.
     fn read(&mut self, directory: &RelativePath, entries: ReadDir, starts: &[&str]) -> Result<(), TransferError> {
-        let (inner, found) = (self.inner, self.found);
+        let inner = self.inner;
+        let found = self.found;
         for entry in entries {
             if found.is_closed() {
                 break;
@@ -340,7 +344,8 @@ impl<'a> Walk<'a> {
     }
 
     fn unreadable(&mut self, found: Found) -> Result<(), TransferError> {
-        let (inner, is_directory) = (self.inner, found.entry.is_directory());
+        let inner = self.inner;
+        let is_directory = found.entry.is_directory();
         let why = if is_directory { "the agent may not list it" } else { "the agent may not read it" };
         // `lost+found` is the directory that `fsck` keeps at the top of a volume.
         if is_directory && found.path.name() == Some("lost+found") {
@@ -394,7 +399,8 @@ pub(super) fn stat_entry(
     let entry = if kind.is_dir() {
         Entry::Directory { mode: mode()? }
     } else if kind.is_file() {
-        let (size, mode) = (metadata.len(), mode()?);
+        let size = metadata.len();
+        let mode = mode()?;
         Entry::File(File { size, mtime_ns: mtime_of(metadata), mode, digest: None })
     } else if kind.is_symlink() {
         let target = fs::read_link(full).map_err(io)?;

@@ -222,7 +222,8 @@ pub(super) fn finish(out: &FsFile, file: &File, is_copy: bool) -> io::Result<Tag
     let time: SystemTime = if file.mtime_ns < 0 { UNIX_EPOCH - distance } else { UNIX_EPOCH + distance };
     out.set_modified(time)?;
     let stored = out.metadata()?;
-    let (mode, mtime_ns) = (stored.mode() & 0o7777, mtime_of(&stored));
+    let mode = stored.mode() & 0o7777;
+    let mtime_ns = mtime_of(&stored);
     let unsupported = |what: String| {
         let why = format!("the file system stores {what}; a copy needs one that keeps modes and times exactly");
         Err(io::Error::new(io::ErrorKind::Unsupported, why))

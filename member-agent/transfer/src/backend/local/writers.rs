@@ -69,7 +69,8 @@ impl Writers {
     }
 
     fn drain(&self) {
-        let (mut directory, mut state) = (OpenDirectory::default(), self.state());
+        let mut directory = OpenDirectory::default();
+        let mut state = self.state();
         while let Some(write) = state.queue.pop_front() {
             drop(state);
             let began = Instant::now();

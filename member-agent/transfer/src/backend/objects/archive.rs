@@ -68,7 +68,8 @@ impl Bucket for Objects {
     }
 
     async fn has_tags(&self, path: &RelativePath) -> Result<bool, TransferError> {
-        let (key, mut found) = (self.key(path), Attributes::default());
+        let key = self.key(path);
+        let mut found = Attributes::default();
         match self.client.request("read tags", Method::GET, &key).flag(self.dialect.tagging).send().await {
             Ok(reply) => found.read_tags(Ok(&reply.body)),
             Err(TransferError::Server { status: 400 | 501, .. }) => {}
@@ -82,7 +83,8 @@ impl Bucket for Objects {
     }
 
     async fn settings(&self) -> BucketSettings {
-        let (mut settings, mut token) = (self.service.settings().await, String::new());
+        let mut settings = self.service.settings().await;
+        let mut token = String::new();
         if settings.versioning == Some(false) {
             return BucketSettings { old_versions: Some(0), ..settings };
         }
@@ -90,7 +92,8 @@ impl Bucket for Objects {
             let Ok(page) = self.service.old_versions(&token).await else { break };
             *settings.old_versions.get_or_insert(0) += page.objects.len() as u64;
             settings.old_version_bytes = page.objects.into_iter().fold(settings.old_version_bytes, u64::saturating_add);
-            (settings.more_versions, token) = (!page.next.is_empty(), page.next);
+            settings.more_versions = !page.next.is_empty();
+            token = page.next;
             if !settings.more_versions {
                 break;
             }

@@ -203,7 +203,9 @@ impl Azure {
 
     /// Waits for a copy as long as it makes progress, and returns the new blob if it succeeds.
     async fn copied(&self, key: &str, id: &str) -> Result<Option<Object>, TransferError> {
-        let (mut backoff, mut progress, mut since) = (Backoff::new(FIRST_PAUSE, MAX_PAUSE), None, Instant::now());
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+        let mut progress = None;
+        let mut since = Instant::now();
         while since.elapsed() < COMPLETE_LIMIT {
             let reply = self.request("copy", Method::HEAD, key).send().await?;
             match reply.header("x-ms-copy-status") {
@@ -214,7 +216,8 @@ impl Azure {
             }
             let now = reply.header("x-ms-copy-progress").map(str::to_owned);
             if now != progress {
-                (progress, since) = (now, Instant::now());
+                progress = now;
+                since = Instant::now();
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
@@ -320,7 +323,8 @@ impl Service for Azure {
     }
 
     async fn begin(&self, key: &str, attributes: &Attributes) -> Result<String, TransferError> {
-        let (marker, byte) = (BASE64_STANDARD.encode(rand::random::<[u8; 16]>()), Payload::of("0".into(), None));
+        let marker = BASE64_STANDARD.encode(rand::random::<[u8; 16]>());
+        let byte = Payload::of("0".into(), None);
         let mut staged = self.put_block(key, &marker, &byte).await;
         if has_code(&staged, "InvalidBlobOrBlock") {
             // Another tool left blocks whose ids have another length.

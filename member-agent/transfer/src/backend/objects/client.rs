@@ -177,7 +177,8 @@ impl Client {
     }
 
     pub(super) fn server_error(&self, op: &'static str, key: &str, status: u16, code: &str) -> TransferError {
-        let (backend, path) = (self.name.clone(), self.below(key).to_owned());
+        let backend = self.name.clone();
+        let path = self.below(key).to_owned();
         TransferError::Server { op, backend, path, status, code: code.to_owned() }
     }
 
@@ -460,8 +461,11 @@ impl<'a> Request<'a> {
     pub(super) async fn send_once(&self, with_crc: bool) -> Result<Reply, TransferError> {
         let Self { client, op, path, .. } = *self;
         let current = || client.current.locked();
-        let (bucket, endpoint, dialect) = (&client.bucket, &client.route.account.endpoint, client.dialect);
-        let (mut corrections, mut may_renew) = (0, true);
+        let bucket = &client.bucket;
+        let endpoint = &client.route.account.endpoint;
+        let dialect = client.dialect;
+        let mut corrections = 0;
+        let mut may_renew = true;
         let has_dots = self.url.split('?').take(1).any(has_dot_segment);
         // S3 decodes a key's slashes before it checks the signature. Some other stores check the path as it was sent.
         let mut signs_escaped = false;

@@ -22,7 +22,8 @@ impl Objects {
         prefix: String,
         pages: &mpsc::Sender<Vec<Object>>,
     ) -> Result<(), TransferError> {
-        let (mut waiting, mut running) = (vec![prefix], FuturesUnordered::new());
+        let mut waiting = vec![prefix];
+        let mut running = FuturesUnordered::new();
         loop {
             let started = waiting.len().saturating_sub(CONCURRENCY - running.len());
             running.extend(waiting.drain(started..).map(|prefix| self.list_or_split(prefix, pages)));

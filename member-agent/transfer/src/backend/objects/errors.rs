@@ -89,7 +89,8 @@ pub(super) struct Failed<'a> {
 
 impl Failed<'_> {
     pub(super) fn with(&self, reply: &Reply) -> TransferError {
-        let (text, json) = (reply.text(), serde_json::from_slice::<Value>(&reply.body).unwrap_or_default());
+        let text = reply.text();
+        let json = serde_json::from_slice::<Value>(&reply.body).unwrap_or_default();
         let code = json["error"]["errors"][0]["reason"].as_str().or_else(|| element(&text, "Code"));
         let code = code.or_else(|| reply.header("x-ms-error-code")).unwrap_or_default();
         let message = json["error"]["message"].as_str().or_else(|| element(&text, "Message")).unwrap_or_default();
@@ -98,8 +99,12 @@ impl Failed<'_> {
 
     /// Turns a store's answer into an error, with advice where the cause is known. `given` is the store's error code.
     fn classify(&self, status: u16, given: &str, message: &str) -> TransferError {
-        let (op, backend, path, code) = (self.op, self.backend.to_owned(), self.path.to_owned(), given.to_owned());
-        let (has_s3_errors, lower) = (self.dialect.has_s3_errors, message.to_ascii_lowercase());
+        let op = self.op;
+        let backend = self.backend.to_owned();
+        let path = self.path.to_owned();
+        let code = given.to_owned();
+        let has_s3_errors = self.dialect.has_s3_errors;
+        let lower = message.to_ascii_lowercase();
         let says = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
         let is_about_key = given.contains("ustomerEncryptionKey") || given.contains("CustomerSpecifiedEncryption");
         let is_about_kms = given.starts_with("KMS.") || message.contains("kms:") || message.contains("KMS");
@@ -184,7 +189,8 @@ impl Failed<'_> {
     }
 
     fn refused(&self, code: &str, advice: &'static str) -> TransferError {
-        let (backend, path) = (self.backend.to_owned(), self.path.to_owned());
+        let backend = self.backend.to_owned();
+        let path = self.path.to_owned();
         TransferError::Refused { op: self.op, backend, path, code: code.to_owned(), advice }
     }
 }

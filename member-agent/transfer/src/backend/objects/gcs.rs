@@ -168,8 +168,8 @@ impl Service for Gcs {
     }
 
     async fn put(&self, key: &str, attributes: &Attributes, payload: &Payload) -> Result<Created, TransferError> {
-        let (client, mut resource) =
-            (&*self.client, describing(attributes, self.client.options.storage_class.as_deref()));
+        let client = &*self.client;
+        let mut resource = describing(attributes, self.client.options.storage_class.as_deref());
         resource["md5Hash"] = payload.content_md5().into();
         let boundary = format!("{:032x}", rand::random::<u128>());
         let kind = resource["contentType"].as_str().unwrap_or_default();

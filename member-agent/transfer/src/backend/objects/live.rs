@@ -60,7 +60,8 @@ impl Objects {
 
     /// The first `count` keys and common prefixes, or all if there are fewer. A store may spend whole pages on delete markers.
     async fn first(&self, prefix: &str, delimiter: &str, count: usize) -> Result<Vec<Object>, TransferError> {
-        let (mut range, mut objects) = (KeyRange::all(prefix), Vec::new());
+        let mut range = KeyRange::all(prefix);
+        let mut objects = Vec::new();
         loop {
             let page = listing::page(&self.client, &range, delimiter, count.min(self.dialect.page)).await?;
             objects.extend(page.objects);
@@ -78,7 +79,8 @@ impl Objects {
     /// [`TransferError::NotFound`] if the directory does not exist.
     pub async fn children(&self, directory: &RelativePath) -> Result<Vec<Found>, TransferError> {
         let prefix = self.marker(directory);
-        let (mut found, mut to_stat) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut to_stat = Vec::new();
         let objects = self.first(&prefix, "/", usize::MAX).await?;
         if objects.is_empty() && !directory.is_root() {
             return Err(self.client.not_found("list", directory.as_str()));
@@ -183,7 +185,8 @@ impl Objects {
         size: u64,
         file: Option<&File>,
     ) -> Result<Found, TransferError> {
-        let (client, source) = (&self.client, &Object { key: self.key(from), size, ..Object::default() });
+        let client = &self.client;
+        let source = &Object { key: self.key(from), size, ..Object::default() };
         let stored = file.map(|file| client.stored(file, &Attributes::default()));
         Copying { client, from: client, source, key: &self.key(to) }.whole(stored.as_ref()).await?;
         self.stat(to).await
@@ -207,7 +210,8 @@ impl Objects {
         seen: Precondition<'_>,
         data: Bytes,
     ) -> Result<(), TransferError> {
-        let (key, payload) = (self.key(path), Payload::of(data, self.dialect.crc));
+        let key = self.key(path);
+        let payload = Payload::of(data, self.dialect.crc);
         let plain = self.client.request("write", Method::PUT, &key).creating(false).payload(&payload);
         let written = match seen {
             Precondition::None => return plain.send().await.map(drop),
@@ -226,7 +230,8 @@ impl Objects {
     /// the condition, and some stores refuse any ETag. A refusal therefore counts as a lost race only if the object has
     /// really changed.
     async fn replace(&self, write: &Request<'_>, path: &RelativePath, tag: &Tag) -> Result<(), TransferError> {
-        let (etag, refuses_quotes) = (self.version_in(path, tag)?.0, &self.client.refuses_quoted_etags);
+        let etag = self.version_in(path, tag)?.0;
+        let refuses_quotes = &self.client.refuses_quoted_etags;
         let spellings = [format!("\"{etag}\""), etag.to_owned()];
         for spelling in &spellings[usize::from(refuses_quotes.load(Ordering::Relaxed))..] {
             match write.clone().header("if-match", spelling).send().await {

@@ -108,7 +108,8 @@ pub(super) async fn complete(
     for (number, part) in (1u32..).zip(parts) {
         let crc =
             whole.and(part.sum).map(|(crc, _)| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", show_crc(crc)));
-        let (etag, crc) = (partial_escape(part.name.as_str()), crc.unwrap_or_default());
+        let etag = partial_escape(part.name.as_str());
+        let crc = crc.unwrap_or_default();
         body += &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{crc}</Part>");
     }
     let request = request.header("content-type", "application/xml").body(body + "</CompleteMultipartUpload>");

@@ -184,7 +184,8 @@ fn client(
     if location.options.contains_key("credentials") {
         location.command_environment()?.iter().for_each(protected::add_identity);
     }
-    let (account, name) = (Account::open(location, dialect.cloud, bucket)?, location.redacted());
+    let account = Account::open(location, dialect.cloud, bucket)?;
+    let name = location.redacted();
     let is_virtual =
         is_virtual(location, dialect.addressing, &account.endpoint, bucket).map_err(|why| location.bad(why))?;
     let route = Route::new(account, dialect.addressing, bucket, is_virtual).map(Arc::new);
@@ -271,7 +272,8 @@ mod tests {
 
     #[test]
     fn a_refusal_changes_the_host_only_within_the_store() {
-        let (aws, own) = (route("s3", &[]), route("s3", &[("endpoint", "store.test")]));
+        let aws = route("s3", &[]);
+        let own = route("s3", &[("endpoint", "store.test")]);
         let fips = route("s3", &[("endpoint", FIPS)]);
         for (route, body, expected) in [
             (&fips, "<Region>us-west-2</Region>", Some("https://b-1.s3-fips.us-west-2.amazonaws.com")),

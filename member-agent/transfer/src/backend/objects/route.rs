@@ -20,7 +20,8 @@ impl Route {
         let url = Url::parse(&account.endpoint).ok()?;
         // An IP address has no subdomains. With a custom domain, though, the bucket is in the host name only for signing.
         let is_virtual = is_virtual && (url.domain().is_some() || matches!(addressing, Addressing::ByStyleOption));
-        let (scheme, server) = (url.scheme(), url[Position::BeforeHost..Position::AfterPath].trim_end_matches('/'));
+        let scheme = url.scheme();
+        let server = url[Position::BeforeHost..Position::AfterPath].trim_end_matches('/');
         let url = if is_virtual {
             format!("{scheme}://{}.{server}", bucket.to_ascii_lowercase())
         } else {
@@ -32,7 +33,9 @@ impl Route {
     /// The route that an error from S3 asks for, if it differs from this one. A `Location` header is never followed:
     /// the new host is the endpoint, the bucket's subdomain of it, or AWS's own host for a region.
     pub(super) fn corrected(&self, bucket: &str, reply: &Reply) -> Option<Self> {
-        let (text, region, mut account) = (reply.text(), self.account.region.as_deref()?, self.account.clone());
+        let text = reply.text();
+        let region = self.account.region.as_deref()?;
+        let mut account = self.account.clone();
         if !self.is_virtual && element(&text, "Code").is_some_and(|code| PATH_STYLE.contains(&code)) {
             return Self::new(account, Addressing::ByS3Options, bucket, true).filter(|route| route.is_virtual);
         }
@@ -47,7 +50,8 @@ impl Route {
         if let Some(variant) = s3_endpoints::Variant::of_s3(&account.endpoint, region) {
             account.endpoint = s3_endpoints::of_aws("s3", named, variant);
         }
-        (account.signer, account.region) = (account.signer.in_s3_region(named), Some(named.to_owned()));
+        account.signer = account.signer.in_s3_region(named);
+        account.region = Some(named.to_owned());
         Self::new(account, Addressing::ByS3Options, bucket, self.is_virtual)
     }
 }

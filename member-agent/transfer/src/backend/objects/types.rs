@@ -90,7 +90,9 @@ impl Object {
 
     /// Takes Fluvial's own metadata from a listing, in which `value_of` finds a value by its name.
     pub(super) fn describe(&mut self, dialect: &Dialect, value_of: impl Fn(&str) -> Option<String>) {
-        (self.mtime, self.mode, self.kind) = (value_of(MTIME), value_of(dialect.mode), value_of(dialect.kind));
+        self.mtime = value_of(MTIME);
+        self.mode = value_of(dialect.mode);
+        self.kind = value_of(dialect.kind);
         self.is_described = true;
     }
 

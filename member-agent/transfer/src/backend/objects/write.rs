@@ -47,7 +47,8 @@ impl Objects {
 
     /// Whether the store's checksums prove a write, so that nothing has to be read back.
     pub(super) async fn proves_writes(&self) -> Result<bool, TransferError> {
-        let (key, payload) = (self.probe_key(), self.payload("1".into()).await?);
+        let key = self.probe_key();
+        let payload = self.payload("1".into()).await?;
         let created = match self.service.put(&key, &Attributes::default(), &payload).await {
             // An earlier probe still exists and cannot be replaced, so test with a wrong checksum instead.
             Err(error) if error.refuses_file() => return self.rejects_wrong_sums().await,
@@ -107,7 +108,8 @@ impl Objects {
     /// was sent. Different CRCs are an error.
     async fn is_verified(&self, key: &str, crcs: Option<(u64, u64)>, has_md5: bool) -> Result<bool, TransferError> {
         if crcs.is_some_and(|(expected, found)| expected != found) {
-            let (backend, path) = (self.client.name.clone(), self.client.below(key).to_owned());
+            let backend = self.client.name.clone();
+            let path = self.client.below(key).to_owned();
             return Err(TransferError::DigestMismatch { backend, path });
         }
         if self.dialect.negotiates_crc {
@@ -143,7 +145,8 @@ impl Objects {
         stored: Attributes,
         data: Bytes,
     ) -> Result<Written, TransferError> {
-        let (key, payload) = (self.new_key(path)?, self.payload(data).await?);
+        let key = self.new_key(path)?;
+        let payload = self.payload(data).await?;
         let created = self.service.put(&key, &stored, &payload).await?;
         self.written(&key, created, payload.data.len() as u64, payload.crc, true).await
     }
@@ -155,7 +158,8 @@ impl Objects {
         number: u32,
         data: Bytes,
     ) -> Result<String, TransferError> {
-        let (payload, negotiates_crc) = (self.payload(data).await?, self.dialect.negotiates_crc);
+        let payload = self.payload(data).await?;
+        let negotiates_crc = self.dialect.negotiates_crc;
         let part = if_present(self.service.put_part(key, upload, number, &payload).await)?;
         let Created { version: name, crc } = part.ok_or_else(|| self.client.lost_upload(key))?;
         let is_confirmed = self.is_verified(key, payload.crc.zip(crc), false).await?;
@@ -171,7 +175,8 @@ impl Objects {
         file: &File,
         receipts: &[String],
     ) -> Result<Written, TransferError> {
-        let (negotiates_crc, lost) = (self.dialect.negotiates_crc, || self.client.lost_upload(key));
+        let negotiates_crc = self.dialect.negotiates_crc;
+        let lost = || self.client.lost_upload(key);
         let parts: Option<Vec<_>> = receipts.iter().map(|receipt| Receipt::parse(receipt, negotiates_crc)).collect();
         let size: Option<u64> = parts.iter().flatten().map(|part| Some(part.sum?.1)).sum();
         if size.is_some_and(|size| size != file.size) {
@@ -233,7 +238,8 @@ impl Objects {
             Err(error) if error.lost_part() => Ok(None),
             Err(error) if error.refuses_file() && matches!(error, TransferError::Refused { .. }) => Ok(None),
             Err(error @ (TransferError::Denied { .. } | TransferError::Server { status: 400..=499 | 501, .. })) => {
-                let (backend, error) = (&self.client.name, &error as &dyn std::error::Error);
+                let backend = &self.client.name;
+                let error = &error as &dyn std::error::Error;
                 tracing::info!(backend, error, "the store cannot perform the copy itself (server-side)");
                 self.without_copies.store(true, Ordering::Relaxed);
                 Ok(None)

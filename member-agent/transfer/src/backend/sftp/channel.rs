@@ -94,10 +94,12 @@ async fn carry(
     queued: &mut mpsc::Receiver<Queued>,
     waiting: &Mutex<HashMap<u32, oneshot::Sender<Response>>>,
 ) -> Result<()> {
-    let ((mut reader, writer), watchdog) = (tokio::io::split(stream), Watchdog::default());
+    let (mut reader, writer) = tokio::io::split(stream);
+    let watchdog = Watchdog::default();
     let waiting = || waiting.locked();
     let send = async {
-        let (mut writer, mut id) = (BufWriter::new(writer), 0_u32);
+        let mut writer = BufWriter::new(writer);
+        let mut id = 0_u32;
         while let Some((request, sender)) = queued.recv().await {
             id = id.wrapping_add(1);
             if waiting().is_empty() {
@@ -153,7 +155,8 @@ mod tests {
         let (channel, mut server) = started().await;
         let call = || channel.call(Request::new(Call::Remove), Answer::Status);
         let serve = async {
-            let (first, second) = (receive(&mut server).await.unwrap().id, receive(&mut server).await.unwrap().id);
+            let first = receive(&mut server).await.unwrap().id;
+            let second = receive(&mut server).await.unwrap().id;
             for (id, code) in [(second, 2), (first, 0)] {
                 server.write_all(&[0, 0, 0, 9, 101, 0, 0, 0, id as u8, 0, 0, 0, code]).await.unwrap();
             }

@@ -49,7 +49,8 @@ impl Error {
     }
 
     pub(super) fn at(self, op: &'static str, name: &str, below: &str) -> TransferError {
-        let (backend, path) = (name.to_owned(), below.to_owned());
+        let backend = name.to_owned();
+        let path = below.to_owned();
         let io = |kind, why: &str| TransferError::io(op, name, below, io::Error::new(kind, why));
         match self {
             Self::NotFound => TransferError::NotFound { op, backend, path },

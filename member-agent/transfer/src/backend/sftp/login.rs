@@ -83,7 +83,8 @@ impl Login {
             _ => return Err("it must be `sftp://USER@HOST:PORT/DIR`".to_owned()),
         };
         let secret = |name| location.option(name).map(SecretString::from);
-        let (password, private_key) = (secret("password"), secret("private_key"));
+        let password = secret("password");
+        let private_key = secret("private_key");
         if password.is_none() && private_key.is_none() {
             return Err(
                 "it needs the secret option `private_key` or `password`; the agent's own keys are never used".into()
@@ -175,8 +176,8 @@ impl Login {
                 return Ok(());
             }
         }
-        let (offered, methods) =
-            (offered.join(" and "), methods.iter().map(String::from).collect::<Vec<_>>().join(", "));
+        let offered = offered.join(" and ");
+        let methods = methods.iter().map(String::from).collect::<Vec<_>>().join(", ");
         Err(Error::LoginRefused(format!("{offered} of user {:?}; the server takes {methods}", self.user)))
     }
 

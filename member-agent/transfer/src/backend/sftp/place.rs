@@ -86,7 +86,8 @@ impl Place {
     }
 
     pub(super) async fn describe(&self) -> Result<Found> {
-        let (stat, path) = (self.stat().await?, self.path.clone());
+        let stat = self.stat().await?;
+        let path = self.path.clone();
         if !stat.is_link() {
             return describe(path, stat);
         }

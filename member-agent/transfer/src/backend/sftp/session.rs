@@ -49,13 +49,16 @@ impl Session {
     pub(super) async fn new(channel: Channel, mut greeting: Response) -> Result<Self> {
         let mut session = Self { channel, extensions: Arc::default(), chunk: MIN_CHUNK };
         while !greeting.is_empty() {
-            let (name, _version) = (greeting.string()?, greeting.string()?);
+            let name = greeting.string()?;
+            let _version = greeting.string()?;
             Arc::make_mut(&mut session.extensions).insert(name);
         }
         if let Some(request) = session.extended("limits@openssh.com")
             && let Some(mut limits) = if_possible(session.channel.call(request, Answer::Extended).await)?
         {
-            let (_packet, read, write) = (limits.u64()?, limits.u64()?, limits.u64()?);
+            let _packet = limits.u64()?;
+            let read = limits.u64()?;
+            let write = limits.u64()?;
             session.chunk = read.min(write).clamp(MIN_CHUNK, MAX_CHUNK);
         }
         Ok(session)
@@ -177,7 +180,9 @@ impl Session {
     /// The entries of a directory, each once.
     pub(super) async fn read_directory(&self, path: &str) -> Result<Vec<(Vec<u8>, Stat)>> {
         let directory = self.open_directory(path).await?;
-        let (mut names, mut together, mut has_ended) = (Vec::new(), 2, false);
+        let mut names = Vec::new();
+        let mut together = 2;
+        let mut has_ended = false;
         while !has_ended {
             let pages = (0..together).map(|_| self.channel.call(directory.request(Call::ReadDirectory), Answer::Names));
             let before = names.len();
@@ -223,7 +228,8 @@ impl Handle {
 
     /// Reads `length` bytes; fewer at the end of the file.
     pub(super) async fn read(&self, offset: u64, length: u64) -> Result<Bytes> {
-        let (chunk, end) = (self.session.chunk, offset + length);
+        let chunk = self.session.chunk;
+        let end = offset + length;
         let reads = (offset..end).step_by(chunk as usize).map(|at| self.read_chunk(at, chunk.min(end - at)));
         let mut chunks = stream::iter(reads).buffered((IN_FLIGHT / chunk) as usize);
         let mut data = BytesMut::with_capacity(length.min(64 << 20) as usize);
@@ -299,8 +305,11 @@ impl Handle {
     async fn free_bytes(&self) -> Result<u64> {
         let request = self.session.extended("fstatvfs@openssh.com").ok_or(Error::Unsupported)?.string(&self.id);
         let mut disk = self.session.channel.call(request, Answer::Extended).await?;
-        let (_block, unit, _total, _free, available) =
-            (disk.u64()?, disk.u64()?, disk.u64()?, disk.u64()?, disk.u64()?);
+        let _block = disk.u64()?;
+        let unit = disk.u64()?;
+        let _total = disk.u64()?;
+        let _free = disk.u64()?;
+        let available = disk.u64()?;
         Ok(unit.saturating_mul(available))
     }
 }
@@ -308,7 +317,8 @@ impl Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         if self.is_open && tokio::runtime::Handle::try_current().is_ok() {
-            let (channel, close) = (self.session.channel.clone(), self.request(Call::Close));
+            let channel = self.session.channel.clone();
+            let close = self.request(Call::Close);
             fluvial_runtime::spawn(async move { drop(channel.call(close, Answer::Status).await) });
         }
     }

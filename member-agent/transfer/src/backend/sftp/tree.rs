@@ -72,7 +72,8 @@ impl Tree {
 
     /// Removes the tree level by level: the files on the way down, the directories on the way up. It follows no link.
     pub(super) async fn remove_all(&self) -> Result<(), TransferError> {
-        let (mut levels, mut level) = (Vec::new(), vec![RelativePath::root()]);
+        let mut levels = Vec::new();
+        let mut level = vec![RelativePath::root()];
         while !level.is_empty() {
             let calls = stream::iter(level.clone())
                 .map(|path| async move { self.run_listed("remove", &path, remove_files).await });
@@ -101,7 +102,8 @@ async fn remove_files(at: Place) -> Result<Vec<RelativePath>, Error> {
     } else if there.mode & 0o700 != 0o700 {
         if_possible(session.set_stat(full, there.permissions() | 0o700, None).await)?;
     }
-    let (mut directories, mut files) = (Vec::new(), Vec::new());
+    let mut directories = Vec::new();
+    let mut files = Vec::new();
     for (name, stat) in session.read_directory(full).await? {
         if stat.is_directory() {
             directories.extend(str::from_utf8(&name).ok().and_then(|name| path.join(name).ok()));

@@ -50,8 +50,12 @@ impl View {
         single: Option<Found>,
         found: &mpsc::Sender<Found>,
     ) -> Result<Vec<(RelativePath, Tag)>, TransferError> {
-        let (root, mut pass, mut settling) = (RelativePath::root(), self.selector.pass(), Settling::default());
-        let (mut open, mut reading, mut temporaries) = (Vec::new(), FuturesUnordered::new(), Vec::new());
+        let root = RelativePath::root();
+        let mut pass = self.selector.pass();
+        let mut settling = Settling::default();
+        let mut open = Vec::new();
+        let mut reading = FuturesUnordered::new();
+        let mut temporaries = Vec::new();
         let mut contents = match single {
             Some(file) if self.selector.skips(file.path.as_str(), false) => Contents::default(),
             Some(file) => Contents { entries: vec![file], ..Contents::default() },
@@ -103,7 +107,8 @@ impl View {
             tree.run_listed("list", directory, |at| async move { at.session.read_directory(&at.full).await }).await?;
         let below =
             |name: &dyn Display| if directory.is_root() { name.to_string() } else { format!("{directory}/{name}") };
-        let (mut contents, mut others) = (Contents::default(), Vec::new());
+        let mut contents = Contents::default();
+        let mut others = Vec::new();
         for (name, stat) in names {
             let text = below(&String::from_utf8_lossy(&name));
             if self.selector.skips(&text, stat.is_directory()) {

@@ -170,7 +170,8 @@ impl Response {
         let _atime = has(HAS_TIMES).then(|| self.u32()).transpose()?;
         let mtime = has(HAS_TIMES).then(|| self.u32()).transpose()?;
         for _ in 0..has(HAS_EXTENSIONS).then(|| self.u32()).transpose()?.unwrap_or(0) {
-            let (_name, _value) = (self.string()?, self.string()?);
+            let _name = self.string()?;
+            let _value = self.string()?;
         }
         Ok(Stat { size, mode, mtime })
     }
@@ -178,7 +179,8 @@ impl Response {
     pub(super) fn names(&mut self) -> Result<Vec<(Vec<u8>, Stat)>> {
         let mut names = Vec::new();
         for _ in 0..self.u32()? {
-            let (name, _as_ls_shows_it) = (self.string()?, self.string()?);
+            let name = self.string()?;
+            let _as_ls_shows_it = self.string()?;
             names.push((name.to_vec(), self.stat()?));
         }
         Ok(names)

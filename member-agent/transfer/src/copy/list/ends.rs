@@ -53,7 +53,9 @@ pub(crate) async fn list_source(
         listing => listing.map_err(|error| TransferError::SourceUnlisted(Box::new(error)))?,
     };
     let Some(root) = job.source_root else { return Ok(listing) };
-    let (file, blocks, mode) = (file("version"), ctx.blocks.clone(), job.mode);
+    let file = file("version");
+    let blocks = ctx.blocks.clone();
+    let mode = job.mode;
     let are_buckets = sources.iter().all(|mount| mount.backend.source_detail() == Detail::Tags);
     blocking(move || {
         let version = listing.of_version(&file, root, &blocks)?;
@@ -78,8 +80,8 @@ pub(crate) async fn list_target(
     file: PathBuf,
     known: Option<Listing>,
 ) -> Result<Listing, TransferError> {
-    let (mounts, detail) =
-        ([OpenMount { path: RelativePath::root(), backend: target.clone() }], target.verify_detail());
+    let mounts = [OpenMount { path: RelativePath::root(), backend: target.clone() }];
+    let detail = target.verify_detail();
     let listed = match known {
         Some(known) => known.list_again(&file, &mounts, Some(detail)).await,
         None => Listing::of(&file, &mounts, detail).await,
@@ -101,7 +103,8 @@ pub(crate) async fn list_changes(
     let Some(last) = last.filter(|last| last.is_complete && !job.changed_prefixes.is_empty()) else { return Ok(None) };
     let mirror = [OpenMount { path: RelativePath::root(), backend: target.clone() }];
     let file = |which| listing_file(&ctx.journal, &job.id, which);
-    let (listing, prefixes) = (last.source.clone(), disjoint(&job.changed_prefixes, sources));
+    let listing = last.source.clone();
+    let prefixes = disjoint(&job.changed_prefixes, sources);
     let fresh = match listing.list_prefixes(&file("again"), sources, &prefixes).await {
         Ok(Some(fresh)) => fresh,
         Err(error) if error.is_transient() => return Err(error),
@@ -111,7 +114,8 @@ pub(crate) async fn list_changes(
     if !listing.has_same_folders(sources).await? || !last.target.has_same_folders(&mirror).await? {
         return Ok(None);
     }
-    let (patched, mounts) = (listing.clone(), sources.to_vec());
+    let patched = listing.clone();
+    let mounts = sources.to_vec();
     if !blocking(move || patched.replace_prefixes(&prefixes, &fresh, &mounts)).await? {
         return Ok(None);
     }

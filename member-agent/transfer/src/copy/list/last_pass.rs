@@ -48,7 +48,8 @@ fn lists_sources(job: &CopyJob, sources: &[OpenMount]) -> bool {
 /// Takes the listings that the mirror's last pass kept, if this pass can use them.
 pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> Result<Option<LastPass>, TransferError> {
     let Mode::Mirror { previous, .. } = job.mode else { return Ok(None) };
-    let (journal, kept) = (&ctx.journal, files(job, &ctx.blocks)?);
+    let journal = &ctx.journal;
+    let kept = files(job, &ctx.blocks)?;
     let is_usable = lists_sources(job, sources)
         && !job.rereads()
         && journal.has_progress(&job.id)?
@@ -57,8 +58,9 @@ pub(crate) fn take(job: &CopyJob, ctx: &CopyContext, sources: &[OpenMount]) -> R
         if !is_usable {
             return None;
         }
-        let (source, target, name) =
-            (Listing::open_kept(&kept[0])?, Listing::open_kept(&kept[1])?, name(root, sources));
+        let source = Listing::open_kept(&kept[0])?;
+        let target = Listing::open_kept(&kept[1])?;
+        let name = name(root, sources);
         Some(LastPass {
             manifests: source.kept_as(&name).filter(|manifests| target.kept_as(&name) == Some(*manifests))?,
             is_complete: source.kept_as(COMPLETE).is_some(),

@@ -47,7 +47,9 @@ pub(crate) async fn settle(
         return Ok((tables, at_target));
     }
     let mut live = Live { tables, listing: listing.clone(), at_target, changed: Vec::new() };
-    let (journal, id, mounts) = (ctx.journal.clone(), job.id.clone(), sources.to_vec());
+    let journal = ctx.journal.clone();
+    let id = job.id.clone();
+    let mounts = sources.to_vec();
     let (mut live, pointers) = blocking(move || {
         live.changed = live.find_changed(&journal, &id, &mounts)?;
         live.pointers().map(|pointers| (live, pointers))
@@ -80,7 +82,8 @@ async fn pin(mount: &OpenMount, mut row: Listed, most_bytes: u64) -> Result<Opti
         let read = async {
             if attempt > 0 {
                 let Found { entry, tag, .. } = mount.backend.describe(&path).await?;
-                (row.entry, row.tag) = (entry, tag);
+                row.entry = entry;
+                row.tag = tag;
             }
             // An empty pointer is just being written in place, and a large one does not fit into memory.
             if !(1..=most_bytes).contains(&row.size()) {
@@ -119,7 +122,8 @@ impl Live {
         let mut changed = BTreeSet::new();
         let mut note = |path: &RelativePath| changed.extend(self.tables.around(path).last().cloned());
         let scope = Scope::of(&self.listing, &self.at_target)?;
-        let (mut rows, mut at_target) = (scope.rows(&self.listing), scope.rows(&self.at_target));
+        let mut rows = scope.rows(&self.listing);
+        let mut at_target = scope.rows(&self.at_target);
         let mut recorded = journal.done_files(job, &scope);
         while let Some(row) = rows.next()? {
             let there = at_target.seek_past(&row.path, |there| {
@@ -147,7 +151,8 @@ impl Live {
     }
 
     fn pointers(&self) -> Result<Vec<Listed>, TransferError> {
-        let (mut pointers, mut room) = (Vec::new(), PINNED_BYTES);
+        let mut pointers = Vec::new();
+        let mut room = PINNED_BYTES;
         self.for_commits(&self.listing, |row, commit| {
             if commit.role == Role::Pointer && row.size() <= room {
                 room -= row.size();
@@ -188,7 +193,9 @@ impl Live {
     /// Merges the later listings into the first. Returns the paths that were added or changed, but at most one more
     /// than a pass may look up.
     fn merge(&self, second: &Listing, third: Option<&Listing>) -> Result<Vec<RelativePath>, TransferError> {
-        let (listing, last, mut added) = (&self.listing, third.unwrap_or(second), Vec::new());
+        let listing = &self.listing;
+        let last = third.unwrap_or(second);
+        let mut added = Vec::new();
         let mut put = |row: Listed| match listing.get(&row.path)? {
             Some(old) if old == row => Ok(()),
             Some(old) if old.entry.is_directory() != row.entry.is_directory() => {

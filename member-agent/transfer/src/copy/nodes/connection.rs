@@ -40,7 +40,8 @@ impl Connection {
     /// Sends a task to the node and waits for the outcome. `None` means that the node was lost, and the write may or
     /// may not have happened.
     pub async fn ask(&self, task: Task) -> Option<Outcome> {
-        let (number, (sender, answer)) = (self.tasks.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let number = self.tasks.fetch_add(1, Ordering::Relaxed);
+        let (sender, answer) = oneshot::channel();
         match &mut *self.waiting() {
             Some(waiting) if self.send(Order::Task(number, Box::new(task))) => {
                 waiting.insert(number, (sender, self.calls.begin()));

@@ -94,7 +94,8 @@ impl Leases {
     }
 
     fn has_room(&self, machine: &Machine, load: Load, cost: u64, most_alone: usize) -> bool {
-        let (held, shares) = (machine.held[load as usize], self.shares());
+        let held = machine.held[load as usize];
+        let shares = self.shares();
         if shares == 1 {
             return held.count < most_alone;
         }
@@ -115,14 +116,17 @@ impl Leases {
         let free = self.machines.iter().filter(|(_, machine)| self.has_room(machine, load, cost, most_alone));
         let chosen = *free.min_by_key(|(_, machine)| machine.cost())?.0;
         let held = &mut self.machines.get_mut(&chosen)?.held[load as usize];
-        (held.count, held.cost) = (held.count + 1, held.cost + cost);
+        held.count += 1;
+        held.cost += cost;
         Some(chosen)
     }
 
     pub(super) fn end(&mut self, machine: u64, load: Load, bytes: u64, took: Duration) {
         let Some(Machine { memory, held }) = self.machines.get_mut(&machine) else { return };
-        let (held, cost) = (&mut held[load as usize], cost(Payload { bytes, requests: 1 }));
-        (held.count, held.cost) = (held.count - 1, held.cost - cost);
+        let held = &mut held[load as usize];
+        let cost = cost(Payload { bytes, requests: 1 });
+        held.count -= 1;
+        held.cost -= cost;
         held.earned = if took < QUICK { (held.earned + cost).min(*memory) } else { held.earned.saturating_sub(cost) };
     }
 }

@@ -55,7 +55,9 @@ pub struct Sessions {
 impl Sessions {
     /// Starts without sessions. At most `seats` sessions will run at a time.
     pub fn new(pool: Arc<Pool>, settings: Settings, target: &str, transfer: TransferContext, seats: usize) -> Self {
-        let (target, seats, stop) = (target.to_owned(), Semaphore::new(seats), CancellationToken::new());
+        let target = target.to_owned();
+        let seats = Semaphore::new(seats);
+        let stop = CancellationToken::new();
         Self { context: Arc::new(Context { pool, settings, target, transfer, seats, stop }), by_node: HashMap::new() }
     }
 
@@ -82,7 +84,8 @@ impl Drop for Sessions {
 impl Context {
     /// Runs sessions with a node until the pass stops or the node has left the cluster.
     async fn keep_asking(self: Arc<Self>, node: String) {
-        let (mut backoff, mut logged) = (Backoff::new(FIRST_PAUSE, MAX_PAUSE), None);
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+        let mut logged = None;
         loop {
             let Some(Ok(seat)) = self.stop.run_until_cancelled(self.seats.acquire()).await else { return };
             let (orders, receiver) = mpsc::channel(MESSAGE_QUEUE);
@@ -193,8 +196,14 @@ impl Tally {
     /// Counts an outcome. Returns a reason if the node should now be left out of the copy.
     fn count(&mut self, outcome: &Outcome) -> Option<String> {
         match outcome {
-            Outcome::File(_) => (self.files, self.failures_in_a_row) = (self.files + 1, 0),
-            Outcome::Part(..) => (self.parts, self.failures_in_a_row) = (self.parts + 1, 0),
+            Outcome::File(_) => {
+                self.files += 1;
+                self.failures_in_a_row = 0;
+            }
+            Outcome::Part(..) => {
+                self.parts += 1;
+                self.failures_in_a_row = 0;
+            }
             Outcome::Returned | Outcome::Declined => {}
             Outcome::Failed(why) => {
                 tracing::debug!(why, "a node has failed a transfer");

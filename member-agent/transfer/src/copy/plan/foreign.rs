@@ -110,7 +110,8 @@ async fn compare(pass: &Arc<Pass>, path: &RelativePath) -> Result<bool, Transfer
 /// Reads the target's files whose owner is unknown, if the pass must keep other people's files. Returns how many of
 /// them Fluvial did not write.
 pub(crate) async fn find_changed(pass: &Arc<Pass>) -> Result<u64, TransferError> {
-    let (mut after, mut count) = (None, 0);
+    let mut after = None;
+    let mut count = 0;
     while keeps_foreign(pass) {
         let page = pass.steps.owned_by(Owner::Unknown, after.as_ref())?;
         let Some(last) = page.last() else { break };

@@ -58,12 +58,15 @@ impl<'a> ForeignInTables<'a> {
         let rules = pass.job.mode.rules();
         let mut filters = Vec::new();
         for (source, mount) in pass.job.sources.iter().zip(&pass.sources) {
-            let (location, filter) = (&source.location, &source.location.selection.filter);
+            let location = &source.location;
+            let filter = &source.location.selection.filter;
             if (!tables.is_empty() || pass.job.mode.is_exact()) && !filter.is_empty() {
                 filters.push((mount.path.clone(), filter.compile().map_err(|error| location.bad(error.to_string()))?));
             }
         }
-        let (rules, is_relocated, commits) = (rules.unwrap_or_default(), HashMap::new(), BTreeMap::new());
+        let rules = rules.unwrap_or_default();
+        let is_relocated = HashMap::new();
+        let commits = BTreeMap::new();
         let clears_volume = pass.job.is_volume
             && rules.delete_foreign
             && !rules.is_exact

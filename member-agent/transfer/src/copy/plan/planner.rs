@@ -44,7 +44,8 @@ pub(crate) fn plan(pass: &Pass, source_tables: &Tables) -> Result<(Changes, Traf
     if let Mode::Mirror { previous: Some(root), .. } = pass.job.mode {
         record_manifest(pass, root)?;
     }
-    let (estimate, in_tables) = (Estimate::new(pass), ForeignInTables::new(pass, source_tables)?);
+    let estimate = Estimate::new(pass);
+    let in_tables = ForeignInTables::new(pass, source_tables)?;
     let mut planner = Planner { pass, changes: Changes::default(), in_previous: 0, estimate, in_tables };
     let Pass { listing, at_target, .. } = pass;
     if at_target.tracks_changes() {
@@ -75,11 +76,13 @@ struct OldName {
 /// Enters the files of an earlier pass's manifest into a journal that has not seen that pass. The rows get no tags, so
 /// each file is read before it is trusted.
 fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
-    let (journal, job) = (&pass.journal, &pass.job.id);
+    let journal = &pass.journal;
+    let job = &pass.job.id;
     if journal.job(job)?.is_some_and(|(_, recorded, _)| recorded == Some(root)) && journal.has_progress(job)? {
         return Ok(());
     }
-    let (mut at_target, mut page) = (Rows::of(&pass.at_target), Vec::new());
+    let mut at_target = Rows::of(&pass.at_target);
+    let mut page = Vec::new();
     for entry in walk(root, pass.blocks.getter()) {
         let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "read a copy's manifest", source })?;
         let is_same_kind = |there: &Listed| there.entry.is_directory() == entry.is_directory();
@@ -94,7 +97,8 @@ fn record_manifest(pass: &Pass, root: Root) -> Result<(), TransferError> {
             }
             Some(done) if done.entry == entry || done.target_tag == there.tag => {}
             _ => {
-                let (source_tag, target_tag) = (Tag(String::new()), Tag(String::new()));
+                let source_tag = Tag(String::new());
+                let target_tag = Tag(String::new());
                 page.push(Done::File(DoneFile { path, entry, source_tag, target_tag }));
             }
         }
@@ -124,12 +128,15 @@ impl Planner<'_> {
     /// Counts the files outside the scope, which are all in the mirror and unchanged.
     fn count_outside(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let (pass, Scope::Only(_)) = (self.pass, scope) else { return Ok(()) };
-        let (all, mut rows, mut inside) = (pass.listing.sums()?, scope.rows(&pass.listing), Totals::default());
+        let all = pass.listing.sums()?;
+        let mut rows = scope.rows(&pass.listing);
+        let mut inside = Totals::default();
         while let Some(row) = rows.next()? {
             inside = inside.plus(row.entry.totals());
         }
         let files = all.files - inside.files;
-        (self.changes.unchanged, self.changes.previous_files) = (files, files);
+        self.changes.unchanged = files;
+        self.changes.previous_files = files;
         pass.tally().unchanged += files;
         pass.meter.reused(files, all.bytes - inside.bytes);
         Ok(())
@@ -138,7 +145,8 @@ impl Planner<'_> {
     /// Plans what happens to the entries that the target has and the source lacks.
     fn removals(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass @ Pass { job, journal, .. } = self.pass;
-        let (mut at_target, mut wanted) = (scope.rows(&pass.at_target), scope.rows(&pass.listing));
+        let mut at_target = scope.rows(&pass.at_target);
+        let mut wanted = scope.rows(&pass.listing);
         // Entries come in path order, so each of these holds a path for as long as the loop is at or below it.
         // A path that is a file at one end and a directory at the other.
         let mut conflict = None;
@@ -149,7 +157,8 @@ impl Planner<'_> {
         let has_report = pass.listing.has_report()?;
         let mut retained = Retained::new(pass)?;
         while let Some(there) = at_target.next()? {
-            let (path, is_directory) = (&there.path, there.entry.is_directory());
+            let path = &there.path;
+            let is_directory = there.entry.is_directory();
             [&mut conflict, &mut foreign, &mut unknown].into_iter().for_each(|top| leave(top, path));
             let row = wanted.seek(path)?;
             let reported = if has_report && unknown.is_none() { pass.listing.reported(path)? } else { None };
@@ -247,12 +256,17 @@ impl Planner<'_> {
     /// Plans what happens to each entry of the source.
     fn writes(&mut self, scope: &Scope) -> Result<(), TransferError> {
         let pass = self.pass;
-        let (mut rows, mut at_target) = (scope.rows(&pass.listing), scope.rows(&pass.at_target));
-        let (has_report, target_has_report) = (pass.listing.has_report()?, pass.at_target.has_report()?);
-        let (mut recorded, mut page, mut obstructed) = (pass.journal.done_files(&pass.job.id, scope), Vec::new(), None);
+        let mut rows = scope.rows(&pass.listing);
+        let mut at_target = scope.rows(&pass.at_target);
+        let has_report = pass.listing.has_report()?;
+        let target_has_report = pass.at_target.has_report()?;
+        let mut recorded = pass.journal.done_files(&pass.job.id, scope);
+        let mut page = Vec::new();
+        let mut obstructed = None;
         while let Some(row) = rows.next()? {
             leave(&mut obstructed, &row.path);
-            let (listed, is_directory) = (at_target.seek(&row.path)?, row.entry.is_directory());
+            let listed = at_target.seek(&row.path)?;
+            let is_directory = row.entry.is_directory();
             let reported = if has_report { pass.listing.reported(&row.path)? } else { None };
             // A special file at the target blocks a directory of the same name, unless its removal is planned. Such a
             // file is only in the report of the target's listing.

@@ -19,7 +19,8 @@ impl<'a> Estimate<'a> {
     /// Returns the estimate. Listings know only the total size of the objects with a retrieval fee, so the estimate
     /// assumes that those objects are the ones that are read.
     pub(crate) fn finish(mut self) -> Traffic {
-        let (sources, copied) = (self.pass.sources.iter().zip(&self.traffic.read), self.traffic.copied.bytes);
+        let sources = self.pass.sources.iter().zip(&self.traffic.read);
+        let copied = self.traffic.copied.bytes;
         let charged = sources.map(|(source, read)| {
             source.backend.as_bucket().map_or(0, |it| it.charged_bytes().min(read.bytes + copied))
         });
@@ -73,7 +74,8 @@ impl<'a> Estimate<'a> {
 
     /// The file goes from the source to the target.
     pub(crate) fn transfer(&mut self, row: &Listed) {
-        let (Pass { job, sources, target, .. }, file) = (self.pass, self.in_parts(row));
+        let Pass { job, sources, target, .. } = self.pass;
+        let file = self.in_parts(row);
         let is_same_store = || sources.get(row.mount).is_some_and(|source| target.copies_from(&*source.backend));
         if row.entry.digest().is_some() && !job.mode.is_in_place() && is_same_store() {
             self.traffic.copied += Payload { requests: 1, ..file };

@@ -34,13 +34,15 @@ pub(crate) fn manifest(
     at_target: &Listing,
     is_complete: bool,
 ) -> Result<Verified, TransferError> {
-    let (blocks, scope) = (&pass.blocks, Scope::of(&pass.listing, at_target)?);
+    let blocks = &pass.blocks;
+    let scope = Scope::of(&pass.listing, at_target)?;
     if let (Some(last), Scope::Only(paths)) = (last_pass, &scope) {
         let mut edits: Vec<Edit> = paths.iter().map(|path| (path.clone(), None)).collect();
         let mut listed_edits = edits.clone();
         let unsettled = compare(pass, at_target, &scope, is_complete, |path, entry, as_listed| {
             let at = paths.partition_point(|other| other < path);
-            (edits[at].1, listed_edits[at].1) = (Some(entry), Some(as_listed));
+            edits[at].1 = Some(entry);
+            listed_edits[at].1 = Some(as_listed);
             Ok(())
         })?;
         if let Some((manifest, listed)) = blocks.patch(last.root, &edits).zip(blocks.patch(last.listed, &listed_edits))
@@ -102,7 +104,9 @@ fn compare(
             unsettled.push(path.clone());
         }
     };
-    let (mut missing, mut extra, mut different) = (Vec::new(), Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut extra = Vec::new();
+    let mut different = Vec::new();
     // Handles a difference that the report does not explain yet. A new copy collects it, and fails at the end. A target
     // that is in use gets a row in the report instead, because others may write to it.
     let note = |paths: &mut Vec<RelativePath>, path: RelativePath, reason: FileReason| {
@@ -130,8 +134,9 @@ fn compare(
         if listing.has_children(&row.path)? { Ok(()) } else { note(&mut missing, row.path, FileReason::Missing) }
     };
     // The target's listing, the source's listing and the journal are all in path order, and are read side by side.
-    let (mut found, mut wanted, mut recorded) =
-        (scope.rows(at_target), scope.rows(listing), journal.done_files(&job.id, scope));
+    let mut found = scope.rows(at_target);
+    let mut wanted = scope.rows(listing);
+    let mut recorded = journal.done_files(&job.id, scope);
     while let Some(there) = found.next()? {
         let row = wanted.seek_past(&there.path, &mut not_found)?;
         // A record counts only while the target still has the entry that was written.

@@ -30,7 +30,9 @@ fn outage(error: &TransferError) -> Option<TransferError> {
             Some(TransferError::Unreachable { op, backend: backend.clone(), why: why.clone() })
         }
         TransferError::Server { op, backend, path, status, code } if error.is_transient() && !error.lost_part() => {
-            let (backend, path, code) = (backend.clone(), path.clone(), code.clone());
+            let backend = backend.clone();
+            let path = path.clone();
+            let code = code.clone();
             Some(TransferError::Server { op, backend, path, status: *status, code })
         }
         _ => None,
@@ -123,7 +125,8 @@ mod tests {
     async fn draining_waits_for_buffers_and_not_for_reads() {
         let second = Duration::from_secs(1);
         for (write, expected) in [(Duration::ZERO, Duration::ZERO), (second, second), (10 * STOP_LIMIT, STOP_LIMIT)] {
-            let (buffered, started) = (Buffered::default(), Instant::now());
+            let buffered = Buffered::default();
+            let started = Instant::now();
             let buffer = buffered.hold();
             let run = async {
                 sleep(write).await;

@@ -335,8 +335,11 @@ impl Pass {
         let values = self
             .for_parts((0..count).collect(), None, |number| {
                 let flow = self.flow.clone();
-                let (backend, path, tag) = (backend.clone(), path.clone(), tag.clone());
-                let (offset, length) = (number as u64 * part_size, part_length(size, part_size, number));
+                let backend = backend.clone();
+                let path = path.clone();
+                let tag = tag.clone();
+                let offset = number as u64 * part_size;
+                let length = part_length(size, part_size, number);
                 async move {
                     let slot = flow.admit(Load::Part, length).await?;
                     let back = slot.run(end, backend.read(&path, version(&tag), offset, length)).await?;

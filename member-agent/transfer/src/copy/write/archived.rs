@@ -25,7 +25,8 @@ const BATCH_BYTES: u64 = 10 << 40;
 const CONCURRENT_REQUESTS: usize = 32;
 
 pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores, TransferError> {
-    let (mut restores, mut after) = (Restores::default(), String::new());
+    let mut restores = Restores::default();
+    let mut after = String::new();
     let Some(tier) = pass.job.options.restore_archived else { return Ok(restores) };
     loop {
         let page = pass.listing.reported_after(FileReason::Archived, &after, PAGE as u32)?;
@@ -55,10 +56,12 @@ pub(crate) async fn restore(pass: &Pass, restored: &Restored) -> Result<Restores
 /// Returns how many more objects of these sizes fit into the batch. The last object may exceed the byte limit, so that
 /// no object is too large to be restored.
 fn fitting(batch: &Restores, sizes: impl Iterator<Item = u64>) -> usize {
-    let (mut files, mut bytes) = (batch.pending, batch.pending_bytes);
+    let mut files = batch.pending;
+    let mut bytes = batch.pending_bytes;
     let fits = |size: &u64| {
         let has_room = files < BATCH_FILES && bytes < BATCH_BYTES;
-        (files, bytes) = (files + 1, bytes.saturating_add(*size));
+        files += 1;
+        bytes = bytes.saturating_add(*size);
         has_room
     };
     sizes.take_while(fits).count()

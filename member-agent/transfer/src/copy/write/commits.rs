@@ -46,12 +46,16 @@ impl Commits {
             return Ok(Self::default());
         }
         // The tables that get new data files, and the tables whose data files are replaced or removed.
-        let (mut growing, mut losing) = (HashSet::new(), HashSet::new());
+        let mut growing = HashSet::new();
+        let mut losing = HashSet::new();
         let holders = |row: &Listed| -> Vec<RelativePath> {
             let is_data = |table: &&RelativePath| !is_temporary(&row.path.as_str()[table.as_str().len()..]);
             tables.around(&row.path).filter(is_data).cloned().collect()
         };
-        let (mut versions, mut markers, mut replaced, mut removed) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut versions = Vec::new();
+        let mut markers = Vec::new();
+        let mut replaced = Vec::new();
+        let mut removed = Vec::new();
         let mut rows = Rows::of(&steps.writes);
         while let Some(row) = rows.next()? {
             match tables.commit(&row) {
@@ -119,7 +123,8 @@ fn outdated(pass: &Pass, row: &Listed) -> Result<Option<Listed>, TransferError> 
 /// Writes the groups of commits in order. Each group starts only when the previous group is durable.
 pub(crate) async fn write(writer: &Arc<Writer>, waves: &[Vec<RelativePath>]) -> Result<(), TransferError> {
     for page in waves.iter().flat_map(|wave| wave.chunks(PAGE)) {
-        let (page, mut set) = (page.to_vec(), JoinSet::new());
+        let page = page.to_vec();
+        let mut set = JoinSet::new();
         let rows = writer.blocking(move |writer| admit(writer, &page)).await?;
         spawn_copies(writer, &mut set, rows).await?;
         settle_all(&mut set).await?;
@@ -131,7 +136,8 @@ pub(crate) async fn write(writer: &Arc<Writer>, waves: &[Vec<RelativePath>]) -> 
 /// back the pass's removals.
 fn admit(writer: &Writer, paths: &[RelativePath]) -> Result<Vec<Listed>, TransferError> {
     let pass = &writer.pass;
-    let (mut rows, mut lacking) = (Vec::new(), HashMap::new());
+    let mut rows = Vec::new();
+    let mut lacking = HashMap::new();
     for path in paths {
         let Some((row, Commit { table, role, .. })) = pass.steps.writes.get(path)?.zip(Commit::at(path)) else {
             continue;

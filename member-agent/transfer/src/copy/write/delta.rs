@@ -81,21 +81,25 @@ impl Writer {
 
     /// Compares a file with its old version. Returns `None` if all of it is to be transferred.
     pub(crate) async fn delta(&self, row: &Listed, candidates: &Candidates) -> Result<Option<Arc<Delta>>, FileError> {
-        let ((source, below), size) = (self.pass.source(row), row.size());
+        let (source, below) = self.pass.source(row);
+        let size = row.size();
         let Some((relay, (old, old_size))) = source.as_relay().zip(self.old_version(candidates)) else {
             return Ok(None);
         };
         if size.min(old_size) < SMALLEST_FILE {
             return Ok(None);
         }
-        let (largest, part_size) = (size.max(old_size), self.pass.part_size(size));
+        let largest = size.max(old_size);
+        let part_size = self.pass.part_size(size);
         let segment = largest.div_ceil(SEGMENTS).max(SMALLEST_SEGMENT).next_multiple_of(part_size);
-        let (average_size, tag) = (average_size(largest), version(&row.tag).cloned());
+        let average_size = average_size(largest);
+        let tag = version(&row.tag).cloned();
         let of_new = ChunkRequest { path: below, tag, range: 0..size, average_size, part_size: Some(part_size) };
         let of_old =
             ChunkRequest { path: row.path.clone(), tag: None, range: 0..old_size, average_size, part_size: None };
         let tables = (of_new.most_chunks() + of_old.most_chunks()) as u64 * BYTES_PER_CHUNK;
-        let (of_new, of_old) = (segments(&of_new, segment), segments(&of_old, segment));
+        let of_new = segments(&of_new, segment);
+        let of_old = segments(&of_old, segment);
         let memory = tables + of_old.len() as u64 * STEP;
         if self.pass.job.memory.is_some_and(|most| memory > most) {
             return Ok(None);
@@ -139,7 +143,8 @@ impl Writer {
 
     /// Returns a part, and how many of its bytes are from the old version.
     async fn assemble(&self, row: &Listed, delta: &Delta, part: Range<u64>) -> Result<(Bytes, u64), FileError> {
-        let (mut data, mut reused) = (Vec::with_capacity((part.end - part.start) as usize), 0);
+        let mut data = Vec::with_capacity((part.end - part.start) as usize);
+        let mut reused = 0;
         let read = |(range, old_offset): (Range<u64>, Option<u64>)| async move {
             let length = range.end - range.start;
             if let Some(offset) = old_offset
@@ -200,10 +205,12 @@ fn matches(new: impl Iterator<Item = (u64, Chunk)>, old: impl Iterator<Item = (u
 
 /// Divides a part into ranges. A range that the old version has too comes with its offset in the old version.
 fn pieces(matches: &[Match], part: Range<u64>) -> Vec<(Range<u64>, Option<u64>)> {
-    let (mut pieces, mut at) = (Vec::new(), part.start);
+    let mut pieces = Vec::new();
+    let mut at = part.start;
     let first = matches.partition_point(|found| found.range.end <= part.start);
     for Match { range, old_offset } in matches[first..].iter().take_while(|found| found.range.start < part.end) {
-        let (start, end) = (range.start.max(at), range.end.min(part.end));
+        let start = range.start.max(at);
+        let end = range.end.min(part.end);
         pieces.extend([(at..start, None), (start..end, Some(old_offset + (start - range.start)))]);
         at = end;
     }

@@ -30,7 +30,8 @@ fn has_real_directories(pass: &Pass) -> bool {
 /// Gives the target's top directory the mode of the source's top directory, which no manifest records. An existing
 /// directory never gets more permissions than it has.
 pub(crate) async fn create_top(pass: &Pass, top_modes: &TopModes) -> Result<(), TransferError> {
-    let (target, top) = (&pass.target, RelativePath::root());
+    let target = &pass.target;
+    let top = RelativePath::root();
     let job = &pass.job;
     let stated = top_modes.of_source(&pass.sources).await?;
     let obeys_umask = job.mode.is_in_place() && has_real_directories(pass) && !job.sources.is_empty();

@@ -90,7 +90,8 @@ pub(crate) async fn spawn_copies(
 /// Copies a file or symlink, or reports why it cannot.
 async fn copy_entry(writer: &Arc<Writer>, mut row: Listed) -> Result<(), TransferError> {
     let pass = &writer.pass;
-    let (candidates, listed_size) = (writer.candidates(&row)?, row.size());
+    let candidates = writer.candidates(&row)?;
+    let listed_size = row.size();
     let owner = foreign::before_write(pass, &row, &candidates).await?;
     let mut outcome =
         Box::pin(writer.attempt(&row, &candidates)).await.map_err(|error| writer.unless_in_doubt(&row, error));
@@ -313,7 +314,8 @@ impl Writer {
             }
             Err(error) => return Err(self.pass.source_error(error)),
         };
-        (row.entry, row.tag) = (found.entry, found.tag);
+        row.entry = found.entry;
+        row.tag = found.tag;
         let part_size = self.pass.part_size(row.size());
         if row.size() > part_size || !matches!(row.entry, Entry::File(_)) {
             return self.attempt(row, &self.candidates(row)?).await;
@@ -325,7 +327,8 @@ impl Writer {
         let (Found { entry, tag, .. }, data) =
             slot.run(Step::Source, backend.fetch(&path, room)).await.map_err(|error| self.pass.source_error(error))?;
         if tag != row.tag {
-            (row.entry, row.tag) = (entry, tag);
+            row.entry = entry;
+            row.tag = tag;
         }
         if data.len() as u64 != row.size() {
             return Err(FileError::Changed);
@@ -340,7 +343,8 @@ impl Writer {
         row: &mut Listed,
         candidates: &Candidates,
     ) -> Result<Outcome, FileError> {
-        let ((backend, path), earlier_size) = (self.pass.source(row), row.size());
+        let (backend, path) = self.pass.source(row);
+        let earlier_size = row.size();
         let any = Tag(String::new());
         let digest_of = async |size| {
             self.pass
@@ -359,7 +363,8 @@ impl Writer {
         if digest_of(earlier_size).await? != beginning {
             return Err(FileError::Changed);
         }
-        (row.entry, row.tag) = (Entry::File(file), any);
+        row.entry = Entry::File(file);
+        row.tag = any;
         if file.size > self.pass.part_size(file.size) {
             return self.large(row, &file, &Attributes::default(), None).await.map(|()| Outcome::Written);
         }

@@ -68,7 +68,8 @@ impl Writer {
     }
 
     async fn keep_nodes(&self, cluster: Arc<dyn Cluster>, work: Payload) -> Infallible {
-        let (limits, wanted) = (self.pass.job.limits(), machines_for(work));
+        let limits = self.pass.job.limits();
+        let wanted = machines_for(work);
         let pool = self.pool.get_or_init(|| Pool::new(cluster, work, limits));
         let settings = Settings {
             streams: limits.streams,

@@ -56,8 +56,11 @@ impl Writer {
         for together in missing.chunks(if self.pass.target.part_limits().in_order { 1 } else { usize::MAX }) {
             let copied = self.pass.for_parts(together.to_vec(), self.pass.flow.turn().await, |number| {
                 let writer = self.clone();
-                let (row, upload, delta) = (row.clone(), upload.clone(), delta.cloned());
-                let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
+                let row = row.clone();
+                let upload = upload.clone();
+                let delta = delta.cloned();
+                let offset = number as u64 * part_size;
+                let length = part_length(file.size, part_size, number);
                 async move {
                     let copied = writer.copy_part(&row, delta.as_deref(), &upload, number, offset, length).await;
                     if let Err(FileError::Other(error)) = &copied {
@@ -107,8 +110,11 @@ impl Writer {
             .pass
             .for_parts(read_back, None, |number| {
                 let writer = self.clone();
-                let (path, tag, value) = (row.path.clone(), target_tag.clone(), values[number]);
-                let (offset, length) = (number as u64 * part_size, part_length(file.size, part_size, number));
+                let path = row.path.clone();
+                let tag = target_tag.clone();
+                let value = values[number];
+                let offset = number as u64 * part_size;
+                let length = part_length(file.size, part_size, number);
                 async move { writer.same_part(&path, &tag, offset, length, value).await }
             })
             .await?;
@@ -180,7 +186,8 @@ impl Writer {
     /// Records a placeholder for an upload that the store is about to begin. A later run that finds the placeholder
     /// aborts that upload.
     pub(crate) fn announce(&self, path: &RelativePath, placeholder: &str) -> Result<(), TransferError> {
-        let (path, upload) = (path.clone(), placeholder.to_owned());
+        let path = path.clone();
+        let upload = placeholder.to_owned();
         self.pass
             .journal
             .begin(&self.pass.job.id, &Upload { path, upload, part_size: 0, source_tag: Tag(String::new()) })
@@ -242,7 +249,8 @@ impl Writer {
         }
         let typed = self.pass.source(row).0.attributes_to_write(&row.path, attributes);
         let upload = self.pass.flow.observe(Step::Target, self.pass.target.begin(&row.path, file, &typed)).await?;
-        let (path, source_tag) = (row.path.clone(), row.tag.clone());
+        let path = row.path.clone();
+        let source_tag = row.tag.clone();
         self.pass.journal.begin(&self.pass.job.id, &Upload { path, upload: upload.clone(), part_size, source_tag })?;
         Ok((upload, Vec::new(), None))
     }

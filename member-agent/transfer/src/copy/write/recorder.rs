@@ -78,7 +78,8 @@ pub(crate) fn recorder(
                     target.sync(&files).await?;
                 }
             }
-            let (journal, job) = (journal.clone(), job.clone());
+            let journal = journal.clone();
+            let job = job.clone();
             let operation = operation.clone();
             blocking(move || journal.record_for(&job, &operation, &done)).await?;
             for waiting in waiting {
@@ -97,7 +98,8 @@ fn written_files(
     target: &dyn StorageBackend,
     (journal, job): (&Journal, &str),
 ) -> Result<Vec<RelativePath>, TransferError> {
-    let (mut files, mut unfinished) = (Vec::new(), BTreeSet::new());
+    let mut files = Vec::new();
+    let mut unfinished = BTreeSet::new();
     for done in done {
         match done {
             Done::File(file) | Done::Handled(file, _) => files.push(file.path.clone()),

@@ -84,7 +84,8 @@ impl Spool {
         if !self.is_used {
             return delivery.await;
         }
-        let (mut delivery, file) = (pin!(delivery), || self.file(row, offset, data.len() as u64));
+        let mut delivery = pin!(delivery);
+        let file = || self.file(row, offset, data.len() as u64);
         let spool = async || {
             let (Some(file), data) = (file(), data.clone()) else { return };
             if let Ok(Err(error)) = blocking(move || Ok(write(&file, &data))).await {

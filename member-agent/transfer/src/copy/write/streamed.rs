@@ -50,7 +50,8 @@ impl Writer {
         self.pass.meter.copied(part.length);
         let (values, mut receipts): (Vec<_>, Vec<_>) = chunks.map(|chunk| (chunk.value, chunk.receipt)).unzip();
         // A local file gives the same receipt for every write.
-        let (value, receipt) = (subtree(part.length, CHUNK, &values), receipts.pop().unwrap_or_default());
+        let value = subtree(part.length, CHUNK, &values);
+        let receipt = receipts.pop().unwrap_or_default();
         self.record_part(part, value, receipt).await
     }
 
@@ -67,7 +68,8 @@ impl Writer {
     }
 
     async fn stream_range(&self, part: Part<'_>, offset: u64, length: u64) -> Result<Vec<WrittenChunk>, FileError> {
-        let ((backend, path), end) = (self.pass.source(part.row), offset + length);
+        let (backend, path) = self.pass.source(part.row);
+        let end = offset + length;
         let download =
             self.pass.read_source(part.row, || backend.download(&path, version(&part.row.tag), offset, length));
         let mut download =

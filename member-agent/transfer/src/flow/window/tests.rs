@@ -38,14 +38,21 @@ struct Outcome {
 
 /// A new connection takes a round trip, and a refused transfer is sent again after 100 to 300 ms, as the backends do.
 fn simulate(window: &mut Window, path: Path, transfers: u32) -> Outcome {
-    let (round_trip, service) = (path.round_trip_ms * MS, 1000 * MS / path.rate);
-    let (mut now, mut busy_until, mut events) = (Duration::ZERO, Duration::ZERO, BinaryHeap::new());
-    let (mut left, mut connections, mut sent, mut refused) = (transfers, 0, 0, 0_u32);
+    let round_trip = path.round_trip_ms * MS;
+    let service = 1000 * MS / path.rate;
+    let mut now = Duration::ZERO;
+    let mut busy_until = Duration::ZERO;
+    let mut events = BinaryHeap::new();
+    let mut left = transfers;
+    let mut connections = 0;
+    let mut sent = 0;
+    let mut refused = 0_u32;
     loop {
         while left > 0 && window.has_room() {
             let ticket = window.begin();
             let connected = if window.in_flight > connections { now + round_trip } else { now };
-            (left, connections) = (left - 1, connections.max(window.in_flight));
+            left -= 1;
+            connections = connections.max(window.in_flight);
             events.push(Reverse((connected, Event::Sent, ticket, Some(now))));
         }
         let Some(Reverse((time, event, ticket, began))) = events.pop() else { break };

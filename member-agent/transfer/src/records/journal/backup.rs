@@ -90,8 +90,9 @@ impl Journal {
     fn part(&self, job: &str, table: (&str, &str), after: &[u8]) -> Result<(String, Vec<u8>), TransferError> {
         self.with("read progress", |connection| {
             let mut statement = connection.prepare_cached(&(select(table) + " AND key > ?2 ORDER BY key LIMIT ?3"))?;
-            let (mut rows, mut lines, mut last) =
-                (statement.query(params![job, after, MAX_ROWS])?, String::new(), Vec::new());
+            let mut rows = statement.query(params![job, after, MAX_ROWS])?;
+            let mut lines = String::new();
+            let mut last = Vec::new();
             while let Some(row) = rows.next()? {
                 last = row.get(0)?;
                 lines.extend([row.get_ref(1)?.as_str()?, "\n"]);
@@ -121,7 +122,8 @@ impl Journal {
         self.with("restore progress", |connection| {
             let transaction = connection.transaction()?;
             for table in BY_PATH.into_iter().chain(OF_UPLOADS) {
-                let (mut statement, start) = (transaction.prepare_cached(&insert(table))?, format!("[\"{}\"", table.0));
+                let mut statement = transaction.prepare_cached(&insert(table))?;
+                let start = format!("[\"{}\"", table.0);
                 for line in lines.lines().filter(|line| line.starts_with(&start)) {
                     statement.execute([job, line])?;
                 }
@@ -157,7 +159,8 @@ impl Journal {
         tables: &[(&'static str, &'static str)],
         place: &Location,
     ) -> Result<(), TransferError> {
-        let (backend, mut stored) = (place.open_in_place()?, HashSet::new());
+        let backend = place.open_in_place()?;
+        let mut stored = HashSet::new();
         for_each_file(place, |found| {
             stored.insert(found.path.to_string());
             true
@@ -179,7 +182,8 @@ impl Journal {
         for &table in tables.iter().rev() {
             let mut after = Vec::new();
             loop {
-                let (journal, job) = (self.clone(), job.to_owned());
+                let journal = self.clone();
+                let job = job.to_owned();
                 let (lines, last) = blocking(move || journal.part(&job, table, &after)).await?;
                 if lines.is_empty() {
                     break;
@@ -222,7 +226,8 @@ impl Journal {
             if Digest::of(lines.as_bytes()).to_string() != *name {
                 return Err(invalid(format_args!("its part {name} is damaged")));
             }
-            let (journal, job) = (self.clone(), job.to_owned());
+            let journal = self.clone();
+            let job = job.to_owned();
             blocking(move || journal.insert_part(&job, &lines)).await?;
         }
         Ok(())
@@ -241,10 +246,8 @@ async fn read_head(backend: &dyn StorageBackend) -> Result<Option<Head>, Transfe
 async fn put(backend: &dyn StorageBackend, name: &str, text: String) -> Result<(), TransferError> {
     let data = Bytes::from(blocking(move || zstd::bulk::compress(text.as_bytes(), 1).map_err(invalid)).await?);
     let mtime_ns = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or_default();
-    let (path, file) = (
-        RelativePath::parse(name).map_err(invalid)?,
-        File { size: data.len() as u64, mtime_ns, mode: 0o600, digest: None },
-    );
+    let path = RelativePath::parse(name).map_err(invalid)?;
+    let file = File { size: data.len() as u64, mtime_ns, mode: 0o600, digest: None };
     backend.put(&path, &file, &Attributes::default(), data).await?;
     backend.sync(&[path]).await
 }
@@ -283,7 +286,8 @@ mod tests {
     async fn a_backup_restores_every_row_and_the_next_writes_only_what_changed() {
         let folder = tempfile::tempdir().unwrap();
         let open = |name: &str| Journal::open(folder.path().join(name)).unwrap();
-        let (first, stored) = (open("first"), folder.path().join("stored"));
+        let first = open("first");
+        let stored = folder.path().join("stored");
         let place = Location::new(format!("file://{}", stored.display()));
         let names =
             || -> HashSet<_> { std::fs::read_dir(&stored).unwrap().map(|it| it.unwrap().file_name()).collect() };

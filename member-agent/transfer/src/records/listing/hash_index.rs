@@ -32,7 +32,9 @@ pub(super) struct HashIndex {
 
 impl HashIndex {
     pub(super) fn read(listing: &Connection, count: usize) -> rusqlite::Result<Self> {
-        let (hasher, mut entries, mut pages) = (RandomState::new(), Vec::with_capacity(count), Vec::new());
+        let hasher = RandomState::new();
+        let mut entries = Vec::with_capacity(count);
+        let mut pages = Vec::new();
         let mut statement = listing
             .prepare("SELECT path, kind, size, mtime, mode, target, tag, mount, key FROM entries ORDER BY key")?;
         let mut rows = statement.query([])?;

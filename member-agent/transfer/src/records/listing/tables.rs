@@ -34,7 +34,8 @@ impl Listing {
     /// Finds the metadata files whose absolute paths may break when the dataset moves, skipping the paths for which
     /// `is_foreign` is true. Besides commits, it returns the last `most` such files of each directory.
     pub fn metadata(&self, most: usize, is_foreign: impl Fn(&str) -> bool) -> Result<Metadata, TransferError> {
-        let (mut rows, mut logs) = (Rows::of(self), BTreeMap::<_, TableLog>::new());
+        let mut rows = Rows::of(self);
+        let mut logs = BTreeMap::<_, TableLog>::new();
         while let Some(row) = rows.next()? {
             if let Some(Commit { table, format, role: Role::Snapshot(_) | Role::Log(_) }) = Commit::at(&row.path)
                 && [DELTA, ICEBERG].contains(&format.name)
@@ -44,7 +45,8 @@ impl Listing {
                 logs.entry(row.path.parent()).or_insert_with(new).commits.push(row.path.to_string());
             }
         }
-        let (mut rows, mut found) = (Rows::of(self), Metadata::default());
+        let mut rows = Rows::of(self);
+        let mut found = Metadata::default();
         while let Some(row) = rows.next()? {
             let is_of_log = || {
                 std::iter::successors(row.path.parent(), RelativePath::parent).any(|above| {

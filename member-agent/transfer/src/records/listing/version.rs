@@ -40,7 +40,9 @@ impl Listing {
     /// # Errors
     /// When a listing cannot be used or a block is missing.
     pub fn of_version(&self, file: &Path, root: Root, blocks: &BlockStore) -> Result<Self, TransferError> {
-        let (version, mut found, mut page) = (Self::create(file)?, Rows::of(self), Vec::new());
+        let version = Self::create(file)?;
+        let mut found = Rows::of(self);
+        let mut page = Vec::new();
         for entry in walk(root, blocks.getter()) {
             let (path, entry) = entry.map_err(|source| TransferError::Manifest { op: "list a version", source })?;
             let mut row = Listed { path, entry, tag: Tag(String::new()), mount: 0 };
@@ -48,7 +50,10 @@ impl Listing {
                 let has_time = |file: File| wanted.digest.is_some() || file.mtime_ns == wanted.mtime_ns;
                 let fits = |there: &Listed| matches!(there.entry, Entry::File(file) if file.size == wanted.size && has_time(file));
                 match found.seek(&row.path)?.filter(fits) {
-                    Some(there) => (row.tag, row.mount) = (there.tag, there.mount),
+                    Some(there) => {
+                        row.tag = there.tag;
+                        row.mount = there.mount;
+                    }
                     None => row.mount = Listed::NOWHERE,
                 }
             } else if row.entry.is_directory()

@@ -36,7 +36,8 @@ fn paths<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Vec<RelativePath
 
 /// One wave for each role.
 fn in_turn<'a>(commits: impl IntoIterator<Item = &'a Planned>) -> Waves {
-    let (mut waves, mut previous) = (Waves::new(), None);
+    let mut waves = Waves::new();
+    let mut previous = None;
     for (path, commit) in commits {
         let is_old_snapshot = matches!((previous, commit.role), (Some(Role::Snapshot(_)), Role::Snapshot(_)))
             && waves.len() > ORDERED_SNAPSHOTS;
@@ -64,7 +65,8 @@ pub(crate) fn to_write(commits: Vec<Planned>, exists: impl Fn(&RelativePath) -> 
 /// reader can cross the gap without it.
 fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
     let of = |role: fn(Role) -> bool| table.iter().filter(move |(_, commit)| role(commit.role));
-    let (logs, checkpoints) = (of(|it| matches!(it, Role::Log(_))), of(|it| matches!(it, Role::Snapshot(_))));
+    let logs = of(|it| matches!(it, Role::Log(_)));
+    let checkpoints = of(|it| matches!(it, Role::Snapshot(_)));
     let version = |(_, commit): &Planned| commit.role.version();
     let first_new = logs.clone().find(|(path, _)| !exists(path));
     let newest = checkpoints.clone().next().and_then(version);
@@ -72,7 +74,8 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
         let (present, new): (Vec<_>, Vec<_>) = logs.partition(|(path, _)| exists(path));
         [vec![paths(present)], in_turn(new), vec![paths(checkpoints)]].concat()
     } else {
-        let (is_newest, is_older) = (|it: &&Planned| version(it) == newest, |it: &&Planned| version(it) < newest);
+        let is_newest = |it: &&Planned| version(it) == newest;
+        let is_older = |it: &&Planned| version(it) < newest;
         let mut base = [logs.clone().filter(is_newest), checkpoints.clone().filter(is_newest)].map(paths);
         let has_older_log = first_new.and_then(|(path, _)| path.parent()).is_some_and(|log| exists(&log));
         if has_older_log {
@@ -88,8 +91,8 @@ fn delta(table: &[Planned], exists: &impl Fn(&RelativePath) -> bool) -> Waves {
 /// The commit before this one in a Delta log.
 fn predecessor(path: &RelativePath) -> Option<RelativePath> {
     let digits = path.as_str().rsplit('/').next()?.strip_suffix(".json")?;
-    let (version, width) =
-        (digits.parse::<u64>().ok()?.checked_sub(1)?, if digits.starts_with('0') { digits.len() } else { 0 });
+    let version = digits.parse::<u64>().ok()?.checked_sub(1)?;
+    let width = if digits.starts_with('0') { digits.len() } else { 0 };
     path.parent()?.join(&format!("{version:0width$}.json")).ok()
 }
 

@@ -104,12 +104,14 @@ impl Cutover {
 fn merged_filter(mounts: &[Mount]) -> SourceFilter {
     let (top, below): (Vec<&Mount>, Vec<&Mount>) = mounts.iter().partition(|mount| mount.tree_path().is_empty());
     let mut filter = top.first().map(|top| top.filter()).unwrap_or_default();
-    let (top_excludes, any_includes) = (!filter.exclude.is_empty(), mounts.iter().any(|it| !it.include.is_empty()));
+    let top_excludes = !filter.exclude.is_empty();
+    let any_includes = mounts.iter().any(|it| !it.include.is_empty());
     if any_includes && !top.is_empty() && filter.include.is_empty() {
         filter.include.push("/*".to_owned());
     }
     for mount in below {
-        let (path, directory) = (mount.tree_path(), literal_pattern(mount.tree_path()));
+        let path = mount.tree_path();
+        let directory = literal_pattern(mount.tree_path());
         if top_excludes {
             // The exclusions of the source at `/` must not apply to the other sources mounted inside it, so add
             // exceptions for those.

@@ -25,7 +25,8 @@ fn scheme_aliases_are_validated_and_foreign_schemes_are_accepted() {
         ("ann:pw@10.0.0.1/export", false),
         ("://data", false),
     ] {
-        let (mut errors, mount) = (FieldErrors::default(), Mount { mount_point: point.into(), ..Mount::default() });
+        let mut errors = FieldErrors::default();
+        let mount = Mount { mount_point: point.into(), ..Mount::default() };
         validate_mount(&mount, &Path::root("spec"), &mut errors);
         assert_eq!(errors.is_empty(), good, "{point}: {errors:?}");
     }
@@ -34,8 +35,8 @@ fn scheme_aliases_are_validated_and_foreign_schemes_are_accepted() {
 #[test]
 fn plain_private_key_is_refused_unless_an_engine_may_depend_on_it() {
     let is_valid = |point: &str, value: &str, is_stored: bool| {
-        let (mut dataset, mut errors) =
-            (Dataset::new("default", "set", DatasetSpec::default()), FieldErrors::default());
+        let mut dataset = Dataset::new("default", "set", DatasetSpec::default());
+        let mut errors = FieldErrors::default();
         let options = [("private_key".to_owned(), value.to_owned())].into();
         dataset.spec.mounts = vec![Mount { mount_point: point.into(), options, ..Mount::default() }];
         dataset.validate(is_stored.then_some(&dataset), &mut errors);

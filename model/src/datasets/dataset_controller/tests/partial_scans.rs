@@ -48,7 +48,8 @@ fn a_first_scan_that_reads_metadata_has_totals_but_no_version_and_keeps_the_time
     let mut world = World::new("s3://bucket/d", &["a"]);
     world.dataset.status = Some(world.plan().status);
     world.now += SignedDuration::from_secs(5);
-    let (listed_time, listed) = (world.now, Some(Totals { files: 3, directories: 1, bytes: 4096 }));
+    let listed_time = world.now;
+    let listed = Some(Totals { files: 3, directories: 1, bytes: 4096 });
     let report = ScanReport { generation: 1, request: "/".into(), listed, ..ScanReport::default() };
     world.add_report("a", "scan", Report::Scan(report));
     for _ in 0..2 {

@@ -26,7 +26,8 @@ fn an_agent_with_the_feature_scans_and_one_without_is_named() {
 // Promise: datasets/filters-read-only
 #[test]
 fn an_external_engine_does_not_serve_it() {
-    let (engine, mut dataset) = (engines::definition("alluxio").unwrap(), dataset("file:///data"));
+    let engine = engines::definition("alluxio").unwrap();
+    let mut dataset = dataset("file:///data");
     assert_eq!(engine.check_dataset(&dataset), Ok(()));
     dataset.spec.mounts[0].exclude.push("*.tmp".into());
     assert!(engine.check_dataset(&dataset).unwrap_err().contains("does not apply"));

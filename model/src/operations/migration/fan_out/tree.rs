@@ -41,7 +41,8 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
         None if state.known.is_scanned() => route::own_sources(dataset, storages),
         None => route::sources(dataset, storages),
     };
-    let (mut open, mut placed) = (Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new(), Vec::new());
+    let mut open = Vec::<(&mut TargetStatus, &Storage, Option<Rate>)>::new();
+    let mut placed = Vec::new();
     for target in targets.iter_mut().filter(|target| !has_failed(target)) {
         match storages.get(&target.storage) {
             Some(storage) if is_unstarted(target) => {
@@ -60,7 +61,8 @@ pub(super) fn arrange(state: &State<'_>, prices: &Prices<'_>, dataset: &Dataset,
                 if let Some((_, onward)) = cheapest::onward(state, prices, from, storage)
                     && rate.is_none_or(|rate| prices.saves(rate, onward))
                 {
-                    (target.after, *rate) = (Some(from.metadata.name.clone()), Some(onward));
+                    target.after = Some(from.metadata.name.clone());
+                    *rate = Some(onward);
                 }
             }
         }
@@ -95,7 +97,8 @@ pub(super) fn plan_onward(
     target: &TargetStatus,
     (first, estimate): (&str, &DataMigrateStatus),
 ) -> Option<(MigratePlan, Option<Changes>)> {
-    let (storages, spec) = (state.inputs.storages, &state.inputs.operation.spec);
+    let storages = state.inputs.storages;
+    let spec = &state.inputs.operation.spec;
     let storage = storages.get(&target.storage)?;
     let (route, _) = cheapest::onward(state, prices, storages.get(target.after.as_ref()?)?, storage)?;
     let request = Request {

@@ -10,8 +10,8 @@ const MONTH_SECONDS: u64 = 30 * 24 * 3600;
 /// The requests for listing all sources and targets `count` times.
 fn listings(state: &State<'_>, count: u64) -> Vec<Requests> {
     let (inputs, Some(dataset)) = (state.inputs, state.inputs.dataset) else { return Vec::new() };
-    let (prices, sources) =
-        (cheapest::prices(state, dataset, inputs.operation.spec.verify), route::mount_endpoints(dataset));
+    let prices = cheapest::prices(state, dataset, inputs.operation.spec.verify);
+    let sources = route::mount_endpoints(dataset);
     let share = state.known.files / sources.len().max(1) as u64;
     let targets = inputs.operation.targets().filter_map(|name| sites::endpoint_of(inputs.storages.get(name)?));
     let ends = sources.into_iter().map(|source| (source, share)).chain(targets.map(|it| (it, state.known.files)));

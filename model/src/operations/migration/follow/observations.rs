@@ -26,7 +26,8 @@ pub(super) struct Observations<'a> {
 
 impl<'a> Observations<'a> {
     pub(super) fn of(state: &State<'a>) -> Self {
-        let (inputs, known) = (state.inputs, &state.known);
+        let inputs = state.inputs;
+        let known = &state.known;
         let Some(dataset) = inputs.dataset else { return Self::default() };
         let watchers = Watchers { dataset, known, storages: inputs.storages, clusters: inputs.clusters };
         let report = |cluster: &str, work: &WatchWork| {

@@ -18,8 +18,8 @@ impl Run {
         world.storage("twin", json!({ "uri": "gs://twin", "cluster": "b" }));
         world.storage("near", json!({ "uri": "s3://near", "cluster": "a" }));
         let storages = ["st", "twin", "near"].map(|name| StorageRef { name: name.into(), path: String::new() }).into();
-        (world.operation.spec.to, world.operation.spec.max_cost) =
-            (DataEnd { storages, ..DataEnd::default() }, max_cost);
+        world.operation.spec.to = DataEnd { storages, ..DataEnd::default() };
+        world.operation.spec.max_cost = max_cost;
         Self { world, parts: Vec::new() }
     }
 
@@ -46,7 +46,8 @@ impl Run {
 
     fn end(&mut self, storage: &str, phase: OperationPhase, bytes_done: u64) -> String {
         let status = self.part(storage).operation_status_mut();
-        (status.phase, status.progress.bytes_done) = (phase, bytes_done);
+        status.phase = phase;
+        status.progress.bytes_done = bytes_done;
         self.step()
     }
 }

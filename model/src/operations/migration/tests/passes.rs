@@ -39,7 +39,8 @@ impl Run {
         let mut run = Self::new(first);
         run.step(None);
         run.step(Some(passed("full", Changes::default())));
-        (run.world.operation.status, run.world.operation.spec.mode) = (None, mode);
+        run.world.operation.status = None;
+        run.world.operation.spec.mode = mode;
         run.world.operation.metadata.uid = "second".into();
         run
     }
@@ -70,8 +71,8 @@ impl Run {
     fn answer_scan(&mut self, readable: &str) {
         let condition = serde_json::json!({ "type": scanned::CONDITION, "status": readable, "message": "gone" });
         let known = self.known();
-        (known.conditions, known.scan.scans_answered) =
-            (vec![serde_json::from_value(condition).unwrap()], known.scan.scans_requested);
+        known.conditions = vec![serde_json::from_value(condition).unwrap()];
+        known.scan.scans_answered = known.scan.scans_requested;
     }
 }
 
@@ -115,7 +116,8 @@ fn only_a_sync_begins_on_the_listing_of_a_first_scan_and_its_pass_ends_that_scan
         let mut run = Run::new(mode);
         run.answer_scan("False");
         let known = run.known();
-        (known.root, known.observed_generation) = (None, 0);
+        known.root = None;
+        known.observed_generation = 0;
         known.conditions[0].reason = scanned::READING_METADATA.into();
         known.conditions[0].observed_generation = generation;
         run.step(None);
@@ -166,7 +168,8 @@ fn only_the_changes_are_priced() {
             let spec =
                 LinkSpec { from: "a".into(), to: "b".into(), egress_price_per_gb: Some(1e9), ..LinkSpec::default() };
             run.world.links.insert("dear".to_owned(), Link::new("", "dear", spec));
-            (run.world.operation.spec.max_cost, run.known().root) = (Some(10.0), Some("newer".into()));
+            run.world.operation.spec.max_cost = Some(10.0);
+            run.known().root = Some("newer".into());
             assert_eq!(run.wait(0), OperationPhase::Pending);
             assert!(run.work().is_dry_run());
             assert_eq!(run.step(Some(passed("", Changes { changed: 1, bytes, ..Changes::default() }))).0, expected);
@@ -241,7 +244,8 @@ fn a_pass_does_not_undo_a_later_scan() {
         let mut run = Run::new(MigrateMode::Sync);
         run.step(None);
         let known = run.known();
-        (known.root, known.scanned_root) = (Some(scanned.into()), Some(scanned.into()));
+        known.root = Some(scanned.into());
+        known.scanned_root = Some(scanned.into());
         known.scanned_time = Some(NOW + SignedDuration::from_secs(1));
         run.step(Some(passed("full", Changes::default())));
         assert_eq!(run.known().root.as_deref(), Some(expected));
@@ -337,7 +341,8 @@ fn a_cutover_never_shows_the_reserved_directories_and_asks_before_it_hides_the_s
 fn a_cutover_goes_with_its_mirror_and_outlives_only_its_storage() {
     let (mut run, _) = cut_over(&PassResult::default(), false);
     for (created, stays) in [(NOW, false), (run.now, true)] {
-        let (mut without_mirror, mut storages) = (run.known().clone(), run.world.storages.clone());
+        let mut without_mirror = run.known().clone();
+        let mut storages = run.world.storages.clone();
         without_mirror.homes.clear();
         storages.get_mut("st").unwrap().metadata.creation_timestamp = Some(created);
         crate::copies::homes::reconcile(&mut without_mirror, &storages, NOW);
@@ -354,7 +359,9 @@ fn an_undo_needs_neither_the_storage_nor_a_new_agent() {
     for is_new in [true, false] {
         let (mut run, _) = cut_over(&PassResult::default(), false);
         let operation = &mut run.world.operation;
-        (operation.status, operation.spec.undo, operation.spec.to.storage) = (None, true, None);
+        operation.status = None;
+        operation.spec.undo = true;
+        operation.spec.to.storage = None;
         run.world.storages.clear();
         let features = &mut run.world.clusters.get_mut("a").unwrap().status.as_mut().unwrap().features;
         features.retain(|feature| is_new || feature != crate::protocol::features::SOURCE_COMPARISON);
@@ -380,7 +387,9 @@ fn an_undo_keeps_looking_at_the_old_source_if_the_mirror_has_its_uri_on_another_
         assert_ne!(phase, OperationPhase::Failed, "{message}");
     }
     let operation = &mut run.world.operation;
-    (operation.status, operation.spec.undo, operation.spec.to.storage) = (None, true, None);
+    operation.status = None;
+    operation.spec.undo = true;
+    operation.spec.to.storage = None;
     run.step(None);
     run.answer_scan("True");
     for _ in 0..2 {
@@ -396,14 +405,16 @@ fn an_undo_keeps_looking_at_the_old_source_if_the_mirror_has_its_uri_on_another_
 fn followers_yield_between_passes_and_other_storages_are_independent() {
     let operation = |name: &str, mode, storage: &str, follows: bool| {
         let mut operation = world().operation;
-        (operation.metadata.name, operation.metadata.uid) = (name.into(), name.into());
-        (operation.spec.mode, operation.spec.follow) = (mode, follows.then(Follow::default));
+        operation.metadata.name = name.into();
+        operation.metadata.uid = name.into();
+        operation.spec.mode = mode;
+        operation.spec.follow = follows.then(Follow::default);
         operation.spec.to.storage.as_mut().unwrap().name = storage.into();
         operation
     };
     let follower = operation("follower", MigrateMode::Sync, "st", true);
-    let (verify, other) =
-        (operation("verify", MigrateMode::Verify, "st", false), operation("other", MigrateMode::Sync, "far", false));
+    let verify = operation("verify", MigrateMode::Verify, "st", false);
+    let other = operation("other", MigrateMode::Sync, "far", false);
     let waits = |is_running| {
         let due = [(&follower, is_running), (&verify, false), (&other, false)];
         let due = due.map(|(migration, is_running)| order::Peer { migration, is_running });
@@ -431,7 +442,8 @@ fn a_bucket_goes_to_a_bucket_from_itself_and_not_from_its_copy_in_a_directory() 
 // Promise: datasets/unmounted-source
 #[test]
 fn a_first_sync_of_an_unmounted_volume_does_not_empty_the_dataset() {
-    let (mut run, mut empty) = (Run::new(MigrateMode::Sync), passed("empty", Changes::default()));
+    let mut run = Run::new(MigrateMode::Sync);
+    let mut empty = passed("empty", Changes::default());
     empty.version.as_mut().unwrap().totals = Totals::default();
     run.step(None);
     assert_eq!((run.step(Some(empty)).0, run.known().files), (OperationPhase::Failed, 2));
@@ -452,7 +464,8 @@ fn a_tag_during_a_pass_is_kept_or_reported() {
         run.step(None);
         assert_eq!(run.work().keep(), None);
         assert!(matches!(tag(&mut run), Keeping::Pending(_)));
-        let (mut report, is_kept) = (passed("next", Changes::default()), is_noticed && missing.is_none());
+        let mut report = passed("next", Changes::default());
+        let is_kept = is_noticed && missing.is_none();
         if is_noticed {
             run.step(None);
             run.step(None);
@@ -472,12 +485,14 @@ fn refilling_a_missing_mirror_keeps_what_it_had_set_aside() {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
         tag(&mut run);
         let home = &mut run.known().homes[0];
-        (home.root, home.kept) = ("next".into(), vec!["full".into()]);
+        home.root = "next".into();
+        home.kept = vec!["full".into()];
         home.outage = Some(Box::new(Outage { reason: Reason::Missing, message: "gone".into(), since: NOW }));
         run.step(None);
         assert_eq!(run.work().keep().unwrap().roots, ["full"]);
         assert!(matches!(tag(&mut run), Keeping::NotKept(_)));
-        let (mut report, is_whole) = (passed("next", Changes::default()), missing.is_none());
+        let mut report = passed("next", Changes::default());
+        let is_whole = missing.is_none();
         report.result.as_mut().unwrap().inventory =
             Some(Inventory { bytes: 1, versions: vec![("full".into(), missing)] });
         run.step(Some(report));
@@ -515,7 +530,8 @@ impl Run {
         let mut report = passed("full", changes);
         if self.rules().refusal(&changes).is_some() {
             report.result.as_mut().unwrap().stopped_by = Some(Limit::Deletions);
-            (report.phase, report.version) = (MigratePhase::Failed, None);
+            report.phase = MigratePhase::Failed;
+            report.version = None;
         } else {
             *files = *files + added - removed;
         }
@@ -531,7 +547,8 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
         run.world.operation.spec.follow = Some(Follow { interval_seconds: Some(1) });
         run
     };
-    let (mut run, mut files) = (follower(), 64);
+    let mut run = follower();
+    let mut files = 64;
     for _ in 0..4 {
         run.wait(1);
         assert!(run.pass_with(&mut files, 0, 8).starts_with("Following"));
@@ -549,7 +566,8 @@ fn a_follower_stops_at_a_slow_removal_and_stays_stopped_but_follows_churn() {
 
     // Files are replaced within a pass, by turns, or dwindle over days.
     for (pause, passes) in [(1, [(20, 20); 2]), (1, [(0, 20), (20, 0)]), (4 * 3600, [(0, 1), (0, 2)])] {
-        let (mut run, mut files) = (follower(), 64);
+        let mut run = follower();
+        let mut files = 64;
         for (added, removed) in passes.into_iter().cycle().take(36) {
             run.wait(pause);
             assert!(run.pass_with(&mut files, added, removed).starts_with("Following"), "{passes:?}");
@@ -590,7 +608,8 @@ fn a_copy_that_is_incomplete_or_cannot_be_read_does_not_pass_a_verification() {
 fn an_empty_source_needs_its_own_consent_and_an_agent_that_knows_it() {
     for (allow_empty, expected) in [(false, "SourceEmpty: nothing was changed"), (true, "Synced")] {
         let mut run = Run::after(MigrateMode::Sync, MigrateMode::Sync);
-        (run.world.operation.spec.max_delete, run.world.operation.spec.allow_empty) = (Some(1000), allow_empty);
+        run.world.operation.spec.max_delete = Some(1000);
+        run.world.operation.spec.allow_empty = allow_empty;
         run.step(None);
         let needed = crate::protocol::features::needed(&Work::Migrate(run.work().clone()));
         assert_eq!(needed.contains(&"mirror-rules".to_owned()), allow_empty);
@@ -657,7 +676,8 @@ fn a_hub_that_was_refused_does_not_catch_up_by_counting_and_takes_over_only_when
         assert!(phase == OperationPhase::Failed && message.starts_with("NotOwner"), "{message}");
         assert_eq!((run.assigned.is_none(), run.known().homes[0].claim.counter), (true, 2));
     }
-    (run.world.operation.spec.take_over, run.now) = (true, NOW + SignedDuration::from_secs(60));
+    run.world.operation.spec.take_over = true;
+    run.now = NOW + SignedDuration::from_secs(60);
     again(&mut run);
     assert!(token(&run).take_over && token(&run).claim.counter > 60_000, "{:?}", token(&run));
     assert_eq!(run.known().homes[0].claim.conflict, None);

@@ -16,7 +16,8 @@ pub(super) fn clouds(source_cloud: &str) -> World {
         world.link(cloud, json!({ "from": format!("cloud:{cloud}"), "to": "*", "egressPricePerGB": price }));
     }
     let source = &mut world.dataset.spec.mounts[0];
-    (source.mount_point, source.cloud) = ("s3://source/d".into(), source_cloud.into());
+    source.mount_point = "s3://source/d".into();
+    source.cloud = source_cloud.into();
     source.options.insert("endpoint".into(), "http://store".into());
     let known = world.dataset.status.as_mut().unwrap();
     known.total_bytes = 1_000_000_000;
@@ -131,7 +132,8 @@ fn the_copy_in_the_own_cluster_is_read_and_otherwise_the_cheapest() {
 fn a_second_operation_waits_only_for_a_copy_that_will_be_cheaper() {
     let mut world = clouds("aws");
     let mut peer = world.operation.clone();
-    (peer.metadata.uid, peer.spec.to.storage.as_mut().unwrap().name) = ("peer".into(), "other".into());
+    peer.metadata.uid = "peer".into();
+    peer.spec.to.storage.as_mut().unwrap().name = "other".into();
     let own = order::Peer { migration: &world.operation, is_running: false };
     assert_eq!(order::earlier(&world.operation, &[order::Peer { migration: &peer, is_running: true }, own]), None);
     for (uri, cluster, has_work, starts) in
@@ -151,9 +153,11 @@ fn a_dry_run_takes_a_sample_only_if_the_way_has_a_price() {
         world.link("aws", json!({ "from": "cloud:aws", "to": "*", "egressPricePerGB": price }));
         for cluster in world.clusters.values_mut() {
             let status = cluster.status.as_mut().unwrap();
-            (status.address, status.features) = ("agent:7462".into(), crate::protocol::features::supported());
+            status.address = "agent:7462".into();
+            status.features = crate::protocol::features::supported();
         }
-        (world.operation.spec.mode, world.operation.spec.common.dry_run) = (MigrateMode::Sync, true);
+        world.operation.spec.mode = MigrateMode::Sync;
+        world.operation.spec.common.dry_run = true;
         assert_eq!(world.started().1.pass.unwrap().samples, expected, "{price}");
     }
 }
@@ -165,7 +169,8 @@ fn a_named_relay_reads_the_source_or_the_sync_says_why_it_cannot() {
         let mut world = clouds("aws");
         world.clusters.values_mut().for_each(|it| it.status.as_mut().unwrap().address = "agent:7462".into());
         world.storage("st", json!({ "uri": "gs://bucket/x", "cluster": owner, "cloud": "gcp" }));
-        (world.operation.spec.mode, world.operation.spec.through) = (MigrateMode::Sync, name.into());
+        world.operation.spec.mode = MigrateMode::Sync;
+        world.operation.spec.through = name.into();
         world
     };
     let status = |world: &World| step(&world.inputs(None, None)).status.operation;

@@ -35,13 +35,15 @@ pub(super) fn copy(run: &mut Run<'_>, direction: Direction, workload: Workload) 
 /// Measures a copy with MinIO, which keeps its data on the same file system as the local files.
 pub(super) fn copy_with_minio(run: &mut Run<'_>, direction: Direction, workload: Workload) -> Result<()> {
     let folder = run.settings.folder()?;
-    let (minio, used) = (Minio::start_in(folder.path()), Cell::new(0.0));
+    let minio = Minio::start_in(folder.path());
+    let used = Cell::new(0.0);
     minio.create_bucket(BUCKET);
     let line = Line::start(&minio.endpoint, run.settings.shape(FAR));
     // Warm MinIO up. Otherwise only the first program would pay for the growth of MinIO's heap.
     Workload::small(1000, run.scale.min(1.0)).write(&Place::Minio(&minio, &line, "warm-up"))?;
     let served = || {
-        let (connections, now) = (line.take_traffic().connections, cpu_seconds(minio.process_id())?);
+        let connections = line.take_traffic().connections;
+        let now = cpu_seconds(minio.process_id())?;
         Ok(Served { connections, cpu_seconds: now - used.replace(now), ..Served::default() })
     };
     compare(run, direction, workload, Place::Minio(&minio, &line, "tree"), &served)
@@ -49,8 +51,10 @@ pub(super) fn copy_with_minio(run: &mut Run<'_>, direction: Direction, workload:
 
 /// Measures a copy between two prefixes of one MinIO. Every program uses server-side copies if it can.
 pub(super) fn copy_inside_minio(run: &mut Run<'_>, workload: Workload) -> Result<()> {
-    let (settings, folder) = (run.settings, run.settings.folder()?);
-    let (minio, shape) = (Minio::start_in(folder.path()), settings.shape(FAR));
+    let settings = run.settings;
+    let folder = run.settings.folder()?;
+    let minio = Minio::start_in(folder.path());
+    let shape = settings.shape(FAR);
     minio.create_bucket(BUCKET);
     let line = Line::start(&minio.endpoint, shape);
     let [source, target] = ["source", "target"].map(|prefix| Place::Minio(&minio, &line, prefix));
@@ -89,7 +93,8 @@ fn compare(
     served: &dyn Fn() -> Result<Served>,
 ) -> Result<()> {
     let settings = run.settings;
-    let (folder, shape) = (settings.folder()?, settings.shape(FAR));
+    let folder = settings.folder()?;
+    let shape = settings.shape(FAR);
     let near = Place::Folder(folder.path().join("tree"));
     let (source, target) = match direction {
         Direction::From => (far, near),

@@ -36,8 +36,10 @@ pub(super) async fn load(run: &mut Run<'_>) -> Result<()> {
                     rates.push(load::round(side, kind, clients, LENGTH).await?.per_second);
                 }
             }
-            let (case, note) = (format!("{}-{what}-{clients}", run.name), format!("{:?} apart", shape.round_trip));
-            let ([ours, peer], peer_name) = (&rates, Api::EtcdJson.name());
+            let case = format!("{}-{what}-{clients}", run.name);
+            let note = format!("{:?} apart", shape.round_trip);
+            let [ours, peer] = &rates;
+            let peer_name = Api::EtcdJson.name();
             run.report.add(Case { area: AREA, case, unit, ours, peer, peer_name, bar: None, note })?;
         }
     }

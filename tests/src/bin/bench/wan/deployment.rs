@@ -67,9 +67,11 @@ impl<'a> Deployment<'a> {
         node: Option<&str>,
         arguments: &[&str],
     ) -> Result<()> {
-        let (federation, role) = (&self.federation, if node.is_some() { "node" } else { "member" });
+        let federation = &self.federation;
+        let role = if node.is_some() { "node" } else { "member" };
         let folder = federation.member_dir(node.unwrap_or(cluster));
-        let (data, token) = (format!("--data-dir={}", folder.display()), federation.token(&["--cluster", cluster]));
+        let data = format!("--data-dir={}", folder.display());
+        let token = federation.token(&["--cluster", cluster]);
         let name = node.map(|node| format!("--node-name={node}"));
         self.fluvial(&[role, "join", "--hub", &self.hub, "--token", &token, &data], name.as_slice())?;
         self.agents
@@ -84,7 +86,8 @@ impl<'a> Deployment<'a> {
     }
 
     pub(super) fn fluvial(&self, arguments: &[&str], more: &[String]) -> Result<()> {
-        let (started, name) = (Timestamp::now(), arguments[..2].join(" "));
+        let started = Timestamp::now();
+        let name = arguments[..2].join(" ");
         let ended = self.federation.api.fluvial_with(arguments, more);
         if self.settings.trace {
             eprintln!("{:.3} `fluvial {name}` ended; it began at {started:.3}", Timestamp::now());

@@ -22,7 +22,8 @@ use crate::measured;
 const READ: usize = 1 << 20;
 
 pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
-    let (store, shape) = (run.settings.store(), run.settings.shape(FAR));
+    let store = run.settings.store();
+    let shape = run.settings.shape(FAR);
     let line = Line::start(&store.endpoint(), shape);
     let source = Place::Prefix(&store, &line, "tree");
     workload.write(&source)?;
@@ -77,7 +78,8 @@ pub(super) fn read(run: &mut Run<'_>, workload: Workload) -> Result<()> {
 }
 
 fn read_and_compare(path: &Path, contents: &[u8]) -> Result<()> {
-    let (mut file, mut buffer) = (File::open(path)?, vec![0; READ.min(contents.len())]);
+    let mut file = File::open(path)?;
+    let mut buffer = vec![0; READ.min(contents.len())];
     for expected in contents.chunks(READ) {
         file.read_exact(&mut buffer[..expected.len()])?;
         ensure!(buffer.starts_with(expected), "{} has other contents", path.display());

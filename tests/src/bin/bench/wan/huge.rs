@@ -35,7 +35,8 @@ struct Stores {
 
 impl Stores {
     fn start(run: &Run<'_>, files: usize) -> Self {
-        let (old, new) = (run.settings.store(), run.settings.store());
+        let old = run.settings.store();
+        let new = run.settings.store();
         old.generate(BUCKET, files as u64, key, b"1");
         let lines = [&old, &new].map(|store| Line::start(&store.endpoint(), run.settings.shape(NEAR)));
         Self { old, new, lines }
@@ -80,7 +81,8 @@ fn with_peak_size<T>(directory: &Path, act: impl FnOnce() -> T) -> (T, u64) {
 pub(super) fn copy_and_cut_over(run: &mut Run<'_>, files: usize) -> Result<()> {
     let stores = Stores::start(run, files);
     let [source, target] = stores.places();
-    let (workload, count) = (Workload { files, size: 1 }, files as u64);
+    let workload = Workload { files, size: 1 };
+    let count = files as u64;
     let note = format!("{files} objects");
     let check = || {
         let copied = (0..count).filter(|number| stores.has_copied(*number)).count();

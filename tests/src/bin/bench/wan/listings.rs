@@ -27,7 +27,8 @@ pub(super) fn flat(run: &mut Run<'_>, files: usize) -> Result<()> {
 }
 
 fn list(run: &mut Run<'_>, files: usize, key: fn(u64) -> String, has_peer: bool) -> Result<()> {
-    let (store, shape) = (run.settings.store(), run.settings.shape(SAME_REGION));
+    let store = run.settings.store();
+    let shape = run.settings.shape(SAME_REGION);
     store.generate(BUCKET, files as u64, key, b"1");
     let line = Line::start(&store.endpoint(), shape);
     let source = Place::Prefix(&store, &line, "tree");
@@ -61,7 +62,8 @@ pub(super) fn local_again(run: &mut Run<'_>, workload: Workload) -> Result<()> {
     let ours = Deployment::start(run.settings)?;
     ours.create_storage(TARGET, CLUSTER, &target)?;
     eprintln!("{}: first copy: {:.2?}", run.name, ours.first_copy(&source)?);
-    let (mut results, changed) = (Results::new(run.name, workload, None), Workload { files: 1, ..workload });
+    let mut results = Results::new(run.name, workload, None);
+    let changed = Workload { files: 1, ..workload };
     for _ in 0..run.settings.rounds {
         source.change_one()?;
         results.add(OURS, ours.measure(|| ours.sync())?, Requests::default());

@@ -15,11 +15,14 @@ const MACHINES: usize = 4;
 const EACH: Shape = Shape::new(20, 100);
 
 pub(super) fn copy(run: &mut Run<'_>, workload: Workload) -> Result<()> {
-    let (network, store, shape) = (Network::new(MACHINES), run.settings.store(), run.settings.shape(EACH));
+    let network = Network::new(MACHINES);
+    let store = run.settings.store();
+    let shape = run.settings.shape(EACH);
     let host = network.address(0);
     // Two lines give the store two endpoints, so that the agent treats it as two stores.
     let lines = [(); 2].map(|()| Line::start_at(&host, &store.endpoint(), shape));
-    let (source, target) = (Place::Prefix(&store, &lines[0], "source"), Place::Prefix(&store, &lines[1], "target"));
+    let source = Place::Prefix(&store, &lines[0], "source");
+    let target = Place::Prefix(&store, &lines[1], "target");
     workload.write(&source)?;
     let mut results = Results::new(run.name, workload, Some(shape));
     let clusters = [Some((OURS, MACHINES)), (!run.settings.no_peers).then_some(("one node", 1))];
@@ -27,8 +30,8 @@ pub(super) fn copy(run: &mut Run<'_>, workload: Workload) -> Result<()> {
         target.clear()?;
         let mut ours = Deployment::without_agents(run.settings, &host);
         for machine in 1..=machines {
-            let (node, address) =
-                ((machine > 1).then(|| format!("n{machine}")), format!("{}:0", network.address(machine)));
+            let node = (machine > 1).then(|| format!("n{machine}"));
+            let address = format!("{}:0", network.address(machine));
             ours.add_agent(network.command(machine, fluvial_bin()), CLUSTER, node.as_deref(), &["--listen", &address])?;
         }
         ours.create_storage(TARGET, CLUSTER, &target)?;

@@ -60,11 +60,13 @@ impl Results {
         let fastest = peers.min_by(|one, other| seconds(one).total_cmp(&seconds(other)));
         let peer_name = fastest.unwrap_or("none");
         let mut print = |suffix, unit, bar, value: fn(&Sample) -> f64| {
-            let (ours, peer) = (&self.values(OURS, value), &self.values(peer_name, value));
+            let ours = &self.values(OURS, value);
+            let peer = &self.values(peer_name, value);
             if median(ours) == 0.0 {
                 return Ok(());
             }
-            let (case, note) = (format!("{}{suffix}", self.case), self.note.clone());
+            let case = format!("{}{suffix}", self.case);
+            let note = self.note.clone();
             run.report.add(Case { area: AREA, case, unit, ours, peer, peer_name, bar, note })
         };
         print("", Unit::Seconds, fastest.and(bar), |(usage, _)| usage.seconds)?;
@@ -84,7 +86,8 @@ impl Results {
         bar: Option<f64>,
     ) -> Result<()> {
         let ours = &self.values(OURS, |(usage, _)| amount / usage.seconds);
-        let (case, note) = (format!("{}-rate", self.case), self.note.clone());
+        let case = format!("{}-rate", self.case);
+        let note = self.note.clone();
         run.report.add(Case { area: AREA, case, unit, ours, peer: &[limit], peer_name, bar, note })
     }
 

@@ -65,7 +65,8 @@ impl Run<'_> {
     /// Prints one figure of Fluvial's beside its target.
     pub(super) fn print(&mut self, suffix: &str, unit: Unit, ours: f64, target: Option<f64>, note: &str) -> Result<()> {
         let case = format!("{}-{suffix}", self.name);
-        let (peer, peer_name) = (target.as_slice(), if target.is_some() { DESIGN } else { "none" });
+        let peer = target.as_slice();
+        let peer_name = if target.is_some() { DESIGN } else { "none" };
         let bar = target.map(|_| 1.0);
         self.report.add(Case { area: AREA, case, unit, ours: &[ours], peer, peer_name, bar, note: note.to_owned() })
     }

@@ -57,7 +57,8 @@ fn edited(size: usize) -> Vec<u8> {
 
 /// Syncs one file of about `size` bytes at a time. Random bytes stand for JPEG images.
 pub(super) fn bytes_by_kind(run: &mut Run<'_>, size: usize) -> Result<()> {
-    let (old, new) = (run.settings.store(), run.settings.store());
+    let old = run.settings.store();
+    let new = run.settings.store();
     let [to_old, to_new] = [&old, &new].map(|store| Line::start(&store.endpoint(), IN_THE_CLOUD));
     let address = format!("127.0.0.1:{}", free_port());
     let priced = Line::start(&address, run.settings.shape(FAR));

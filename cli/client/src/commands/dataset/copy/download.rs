@@ -95,7 +95,8 @@ fn write_sparse(file: &fs::File, offset: u64, data: &[u8]) -> std::io::Result<()
     const ZEROS: [u8; 4096] = [0; 4096];
     let to_boundary = usize::try_from(offset.next_multiple_of(ZEROS.len() as u64) - offset).unwrap_or_default();
     let (head, rest) = data.split_at(to_boundary.min(data.len()));
-    let (mut start, mut end) = (0, 0);
+    let mut start = 0;
+    let mut end = 0;
     for block in std::iter::once(head).chain(rest.chunks(ZEROS.len())) {
         if ZEROS.starts_with(block) {
             file.write_all_at(&data[start..end], offset + start as u64)?;
@@ -198,7 +199,9 @@ impl<'a> Download<'a> {
     /// Resolves `path` relative to `directory`, following symbolic links. `None` if it leads to nothing in the dataset.
     async fn resolve(&self, directory: &str, path: &str) -> Result<Option<Found>> {
         let names = |path: &str| path.rsplit('/').map(str::to_owned).collect::<Vec<_>>();
-        let (mut at, mut pending, mut links) = (directory.to_owned(), names(path), 0);
+        let mut at = directory.to_owned();
+        let mut pending = names(path);
+        let mut links = 0;
         while let Some(name) = pending.pop() {
             let next = match name.as_str() {
                 "" | "." => at.clone(),
@@ -250,7 +253,11 @@ impl<'a> Download<'a> {
     async fn tree(&self, top: Item) -> Result<Copied> {
         let top_target = top.target.display().to_string();
         let is_tree = top.entry["type"] == "directory";
-        let (mut files, mut bytes, mut skipped, mut lost, mut batch) = (0, 0, 0, 0, vec![top]);
+        let mut files = 0;
+        let mut bytes = 0;
+        let mut skipped = 0;
+        let mut lost = 0;
+        let mut batch = vec![top];
         // Directories that are left to list, each with the name after which its next page begins.
         let mut pending = Vec::new();
         loop {
@@ -269,7 +276,10 @@ impl<'a> Download<'a> {
                     (Outcome::Skipped, _) => skipped += 1,
                     (Outcome::Lost, _) => lost += 1,
                     _ if item.entry["type"] == "directory" => pending.push((item, String::new())),
-                    (_, Some(size)) => (files, bytes) = (files + 1, bytes + size),
+                    (_, Some(size)) => {
+                        files += 1;
+                        bytes += size;
+                    }
                     (_, None) => {}
                 }
             }
@@ -284,7 +294,8 @@ impl<'a> Download<'a> {
             let Page { entries, next } = self.page(&directory.source, &after).await?;
             for entry in entries {
                 let name = text(&entry, "name");
-                let (source, target) = (joined(&directory.source, name), inside(&directory.target, name)?);
+                let source = joined(&directory.source, name);
+                let target = inside(&directory.target, name)?;
                 batch.push(Item {
                     source,
                     entry,

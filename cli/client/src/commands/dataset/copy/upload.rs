@@ -73,8 +73,11 @@ impl Upload<'_> {
             found => found?["items"][0]["type"] == "directory",
         };
         let top = if is_directory { inside(&path, local)? } else { path };
-        let (mut files, mut bytes, mut running) = (0, 0, FuturesUnordered::new());
-        let (mut next, mut levels) = (Some((local.to_owned(), top.clone())), Vec::<Level>::new());
+        let mut files = 0;
+        let mut bytes = 0;
+        let mut running = FuturesUnordered::new();
+        let mut next = Some((local.to_owned(), top.clone()));
+        let mut levels = Vec::<Level>::new();
         while let Some((local, target)) = next.take() {
             let unreadable = || format!("reading {}", local.display());
             let found = fs::metadata(&local).with_context(unreadable)?;
@@ -85,7 +88,8 @@ impl Upload<'_> {
                 levels.push(Level { identity, entries, target: target.clone() });
             } else {
                 ensure!(found.is_file(), "{local:?} is neither a file nor a directory");
-                (files, bytes) = (files + 1, bytes + found.len());
+                files += 1;
+                bytes += found.len();
             }
             running.push(self.entry(local, found, target));
             if running.len() == PARALLEL_FILES {
@@ -105,7 +109,8 @@ impl Upload<'_> {
     }
 
     async fn entry(&self, local: PathBuf, found: Metadata, target: String) -> Result<()> {
-        let (mut attempt, mut exclusive) = (1, !self.force);
+        let mut attempt = 1;
+        let mut exclusive = !self.force;
         let mut outage = Outage::new();
         let mut may_be_stored = false;
         loop {
@@ -141,12 +146,16 @@ impl Upload<'_> {
     }
 
     async fn file(&self, local: &Path, target: &str, exclusive: bool) -> Result<()> {
-        let (file, id) = (File::open(local)?, format!("{:032x}", rand::random::<u128>()));
-        let (before, upload) = (file.metadata()?, [("path", target), ("upload", id.as_str())]);
-        let (size, mode) = (before.len(), format!("{:o}", before.mode() & 0o777));
+        let file = File::open(local)?;
+        let id = format!("{:032x}", rand::random::<u128>());
+        let before = file.metadata()?;
+        let upload = [("path", target), ("upload", id.as_str())];
+        let size = before.len();
+        let mode = format!("{:o}", before.mode() & 0o777);
         for offset in (0..size.max(1)).step_by(PIECE_BYTES as usize) {
             let mut data = vec![0; (size - offset).min(PIECE_BYTES) as usize];
-            let (read, now) = (file.read_exact_at(&mut data, offset), file.metadata()?);
+            let read = file.read_exact_at(&mut data, offset);
+            let now = file.metadata()?;
             let sent = if (now.len(), now.modified()?) == (size, before.modified()?) {
                 read?;
                 let [size, at] = [size, offset].map(|number| number.to_string());
@@ -169,8 +178,9 @@ impl Upload<'_> {
 
     /// Waits for the version that has everything written so far, and returns its number.
     pub(super) async fn scanned(&self) -> Result<Value> {
-        let (deadline, mut change, mut waiting) =
-            (Instant::now() + SCAN_TIMEOUT, u64::MAX.to_string(), WaitReason::new());
+        let deadline = Instant::now() + SCAN_TIMEOUT;
+        let mut change = u64::MAX.to_string();
+        let mut waiting = WaitReason::new();
         while Instant::now() < deadline {
             let mut answer = self.call(Method::POST, "scan", &[("change", &change)], Vec::new()).await?;
             if answer["done"] == true {

@@ -42,8 +42,12 @@ struct Listing {
 /// versions. It does not use serde, because scans spend most of their time here and keys must keep their white space.
 fn parse(xml: &str, root: &str) -> Option<Listing> {
     let xml = xml.trim_start_matches('\u{feff}');
-    let (mut reader, mut listing) = (quick_xml::Reader::from_str(xml), Listing::default());
-    let (mut object, mut is_left_out, mut is_restored, mut is_encoded) = (Object::default(), false, false, false);
+    let mut reader = quick_xml::Reader::from_str(xml);
+    let mut listing = Listing::default();
+    let mut object = Object::default();
+    let mut is_left_out = false;
+    let mut is_restored = false;
+    let mut is_encoded = false;
     loop {
         let start = match reader.read_event().ok()? {
             Event::Start(start) => start,
@@ -66,7 +70,9 @@ fn parse(xml: &str, root: &str) -> Option<Listing> {
         };
         let name = start.local_name().into_inner();
         if name == root || matches!(name, "Contents" | "CommonPrefixes" | "Version") {
-            (object.is_directory, is_left_out, is_restored) = (name == "CommonPrefixes", false, false);
+            object.is_directory = name == "CommonPrefixes";
+            is_left_out = false;
+            is_restored = false;
             continue;
         }
         let span = reader.read_to_end(start.name()).ok()?;

@@ -34,7 +34,8 @@ pub(super) async fn divide(writer: &Arc<Writer>, files: Vec<Listed>) -> Result<V
         return Ok(files.into_iter().map(|row| vec![row]).collect());
     }
     let divide = move |writer: &Writer| {
-        let (mut groups, mut batch) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut batch = Vec::new();
         for row in files {
             let is_small = matches!(row.entry, Entry::File(file) if file.size <= LARGEST_FILE);
             if is_small && row.mount != Listed::NOWHERE && writer.candidates(&row)?.is_empty() {
@@ -55,11 +56,14 @@ pub(super) async fn copy(writer: &Arc<Writer>, group: Vec<Listed>) -> Result<Vec
     if group.len() == 1 {
         return Ok(group);
     }
-    let (mut rows, mut left) = (group.into_iter(), Vec::new());
+    let mut rows = group.into_iter();
+    let mut left = Vec::new();
     while rows.len() > 0 {
-        let (slot, on_thread) = (writer.pass.flow.admit(Load::File, LARGEST_FILE).await?, writer.clone());
+        let slot = writer.pass.flow.admit(Load::File, LARGEST_FILE).await?;
+        let on_thread = writer.clone();
         let series = Box::pin(async move {
-            let (began, mut copied) = (Instant::now(), Vec::new());
+            let began = Instant::now();
+            let mut copied = Vec::new();
             for row in rows.by_ref() {
                 match copy_file(&on_thread, &row, &slot).await? {
                     Some(done) => copied.push(done),
@@ -92,7 +96,8 @@ async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<
         if !writer.pass.trusts(written.checked) && !writer.reads_back(&row.path, &written.tag, &file).await? {
             return Err(writer.pass.mismatch(&row.path));
         }
-        let (path, source_tag) = (row.path.clone(), row.revision(writer.pass.detail(row)));
+        let path = row.path.clone();
+        let source_tag = row.revision(writer.pass.detail(row));
         Ok(Some(DoneFile { path, entry: Entry::File(file), source_tag, target_tag: written.tag }))
     };
     match slot.run(Step::Target, write).await {
@@ -103,7 +108,8 @@ async fn copy_file(writer: &Writer, row: &Listed, slot: &Slot) -> Result<Option<
 }
 
 async fn record(writer: &Writer, copied: Vec<DoneFile>) -> Result<(), TransferError> {
-    let (files, bytes) = (copied.len() as u64, copied.iter().map(|done| done.entry.totals().bytes).sum::<u64>());
+    let files = copied.len() as u64;
+    let bytes = copied.iter().map(|done| done.entry.totals().bytes).sum::<u64>();
     let _held = writer.pass.buffered.hold();
     let as_added = |file: DoneFile| {
         let work = Changes { added: 1, bytes: file.entry.totals().bytes, ..Changes::default() };

@@ -86,7 +86,8 @@ fn tables_can_be_relocated_after_the_cutover_and_a_failure_is_no_success() {
         [(table(None), Complete), (table(Some("why")), Failed), (Some(failed("NoSpace", false)), Failed)]
     {
         let (mut run, _) = cut_over(&PassResult::default(), false);
-        (run.world.operation.status, run.world.operation.spec.relocate_tables) = (None, true);
+        run.world.operation.status = None;
+        run.world.operation.spec.relocate_tables = true;
         run.step(None);
         run.step(None);
         assert!(run.work().writes_tables());
@@ -108,7 +109,9 @@ fn the_first_sync_of_a_large_bucket_begins_at_once_unless_it_may_not_fit() {
         run.world.storages.get_mut("st").unwrap().spec.capacity_bytes = capacity_bytes;
         run.answer_scan("False");
         let known = run.known();
-        (known.root, known.observed_generation, known.files) = (None, 0, crate::transfer::FIRST_PAGE);
+        known.root = None;
+        known.observed_generation = 0;
+        known.files = crate::transfer::FIRST_PAGE;
         known.conditions[0].reason = scanned::READING_METADATA.into();
         known.conditions[0].observed_generation = 1;
         run.step(None);

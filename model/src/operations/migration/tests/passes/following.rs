@@ -44,7 +44,8 @@ impl Fleet {
     fn poll(&mut self) {
         let World { operation, dataset, storages, clusters, .. } = &self.run.world;
         let watchers = Watchers { dataset, known: dataset.status.as_ref().unwrap(), storages, clusters };
-        let (now, mut before) = (self.run.now.as_second().unsigned_abs(), std::mem::take(&mut self.polls));
+        let now = self.run.now.as_second().unsigned_abs();
+        let mut before = std::mem::take(&mut self.polls);
         for (cluster, work) in
             operation.status.as_ref().and_then(|it| watchers.polls(operation, it)).unwrap_or_default()
         {
@@ -70,7 +71,8 @@ impl Fleet {
         let work = assigned.as_ref().map(|(cluster, work)| (cluster.as_str(), work));
         let next = step(&Inputs { now: *now, watches: &watches, ..world.inputs(work, report) });
         self.writes += u64::from(world.operation.status.as_ref() != Some(&next.status) || next.dataset.is_some());
-        (*assigned, world.operation.status) = (next.assignment, Some(next.status));
+        *assigned = next.assignment;
+        world.operation.status = Some(next.status);
         world.dataset.status = next.dataset.or(world.dataset.status.take());
     }
 
@@ -83,7 +85,8 @@ impl Fleet {
                 let changes = Changes { changed: (self.source != self.mirror).into(), ..Changes::default() };
                 self.passes.push(pass.follows.unwrap().prefixes.join(" "));
                 self.mirror = self.source;
-                (self.listings, self.writes) = (self.listings + 2 * PAGES, self.writes + WRITES_PER_PASS);
+                self.listings += 2 * PAGES;
+                self.writes += WRITES_PER_PASS;
                 self.step(Some(&MigrateReport { pass: pass.number, ..passed(&self.source.to_string(), changes) }));
                 self.poll();
             }
@@ -124,7 +127,8 @@ fn an_idle_day_is_cheap_and_a_change_brings_the_short_interval_back() {
 fn polls_keep_a_chosen_interval_at_both_ends_and_write_nothing() {
     let mut fleet = Fleet::new("s3://source/set", Some(30));
     fleet.wait(100);
-    (fleet.listings, fleet.writes) = (0, 0);
+    fleet.listings = 0;
+    fleet.writes = 0;
     fleet.wait(3000);
     assert_eq!((fleet.listings, fleet.writes, fleet.follow().lag_seconds), (100 * 2 * PAGES, 0, 30));
     fleet.mirror = 0;
@@ -145,7 +149,8 @@ fn the_lag_of_a_quiet_follower_grows_once_its_agents_are_silent_or_it_is_paused(
             }
         } else {
             for status in world.clusters.values_mut().flat_map(|cluster| &mut cluster.status) {
-                (status.state, status.last_seen) = (ClusterState::Unreachable, Some(*now));
+                status.state = ClusterState::Unreachable;
+                status.last_seen = Some(*now);
             }
             fleet.wait(60);
         }
